@@ -30,6 +30,7 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
     program = shutil.which("chromium")
     if program is None:
         pytest.skip("Chromium is not installed")
+    playwright.expect.set_options(timeout=1000 * STEP_SECONDS_MAX)
     with playwright.sync_playwright() as driver:
         environment = {**os.environ, **ignore_interfaces(tmp_path_factory.mktemp("preload"))}
         browser = driver.chromium.launch(executable_path=program, args=["--no-sandbox"], env=environment)
