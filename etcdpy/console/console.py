@@ -120,13 +120,20 @@ class Console:
         return {"samples": list(self._activity.samples)}
 
     def _list_versions(self, call: Call, key: bytes, before: int) -> dict[str, object]:
-        """Return versions of a key, newest first. `next` is the field `before` for the next page."""
+        """Return versions of a key, newest first. `next` is the field `before` for the next page.
+
+        A version can be read at its `revision`. That is later than its `mod_revision` after a compaction.
+        """
         if self._member.state.auth.is_enabled:
             check_read(self._member, call, key)
         versions = self._member.state.store.versions(key, before, VERSIONS_PER_PAGE)
         return {
             "versions": [
-                {"revision": str(revision), "version": "0" if meta is None else str(meta.version)}
+                {
+                    "revision": str(revision),
+                    "mod_revision": str(revision if meta is None else meta.mod_revision),
+                    "version": "0" if meta is None else str(meta.version),
+                }
                 for revision, meta in versions
             ],
             "next": str(versions[-1][0]) if len(versions) == VERSIONS_PER_PAGE else "0",

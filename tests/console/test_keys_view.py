@@ -234,6 +234,25 @@ def test_deleted_key_is_restored(console: Page, etcd_client: Client) -> None:
     console.get_by_role("button", name="Restore this version").click()
     console.get_by_role("button", name="Save").click()
     expect(value(console)).to_have_text("before")
+    expect(row(console, "k")).to_be_visible()
+
+
+def test_versions_before_a_deletion_can_be_compared(console: Page, etcd_client: Client) -> None:
+    """A key that is created again has its version numbers twice."""
+    revision = etcd_client.put("k", "before").header.revision
+    etcd_client.delete("k")
+    etcd_client.put("k", "after")
+    open_key(console, "k")
+    console.get_by_role("button", name=f"Compare with revision {revision}").click()
+    expect(console.get_by_role("region", name="Difference")).to_contain_text("beforeafter")
+    versions = console.get_by_role("region", name="History").get_by_role("listitem")
+    expect(versions.filter(has_text="shown above")).to_contain_text(f"Revision {revision + 2}")
+    open_key(console, f"k&revision={revision}")
+    expect(versions.filter(has_text="shown above")).to_contain_text(f"Revision {revision}")
+    # After a compaction, the version is listed with the first revision at which it can be read.
+    etcd_client.compact(etcd_client.put("other", "").header.revision)
+    open_key(console, "k")
+    expect(versions.filter(has_text="shown above")).to_contain_text(f"Revision {revision + 3}")
 
 
 def test_whole_tree_as_of_a_revision(console: Page, etcd_client: Client) -> None:

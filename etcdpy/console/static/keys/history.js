@@ -7,7 +7,7 @@ import {readKey, saveValue} from "./changes.js";
 import {comparison} from "./comparison.js";
 
 /** Return a section with the history. `current` is the KeyValue of the key, null if it is deleted. */
-export function historyView(current, parameters, {open, reload, signal}) {
+export function historyView(current, parameters, {open, onRestored, signal}) {
   const {key, compare} = parameters;
   const list = element("ol", {class: "versions"});
   const compared = element("div");
@@ -16,7 +16,7 @@ export function historyView(current, parameters, {open, reload, signal}) {
 
   async function load() {
     const {versions, next} = await callConsole("versions", {key: encodeBytes(key), before}, signal);
-    list.append(...versions.map((one) => versionItem(one, one.version === current?.version, parameters, open)));
+    list.append(...versions.map((one) => versionItem(one, one.mod_revision === current?.mod_revision, parameters, open)));
     before = next;
     more.hidden = next === "0";
   }
@@ -28,7 +28,7 @@ export function historyView(current, parameters, {open, reload, signal}) {
     const old = await readKey(key, compare, signal);
     const restore = async () => {
       if (await saveValue(key, current, old.value)) {
-        reload();
+        onRestored();
       }
     };
     replaceChildren(

@@ -12,15 +12,19 @@ import {valueView} from "./value.js";
 /**
  * Show a key in a container.
  *
- * `open(changes)` changes parameters of the view. `onDeleted` is called when the key was deleted.
+ * `open(changes)` changes parameters of the view. `reloadList` is called when the key was deleted or created again.
  */
-export async function showKey(container, parameters, {open, onDeleted, signal}) {
+export async function showKey(container, parameters, {open, reloadList, signal}) {
   const {key, revision = ""} = parameters;
   if (!key) {
     replaceChildren(container, element("p", {class: "empty"}, "Select a key to see its value."));
     return;
   }
-  const reload = () => showKey(container, parameters, {open, onDeleted, signal});
+  const reload = () => showKey(container, parameters, {open, reloadList, signal});
+  const reloadWithList = () => {
+    reloadList();
+    reload();
+  };
   const back = button("Back to the keys", () => open({key: ""}), {class: "back"});
   const title = element("h1", {}, keyLabel(key));
   try {
@@ -31,9 +35,9 @@ export async function showKey(container, parameters, {open, onDeleted, signal}) 
       title,
       current === null ? element("p", {class: "empty"}, "The key does not exist at this revision.") : [
         metadata(current),
-        valueView(current.value, fileName(key), !revision && editButtons(current, reload, onDeleted)),
+        valueView(current.value, fileName(key), !revision && editButtons(current, reload, reloadWithList)),
       ],
-      historyView(current, parameters, {open, reload, signal}),
+      historyView(current, parameters, {open, onRestored: current ? reload : reloadWithList, signal}),
     );
   } catch (error) {
     if (error.name !== "AbortError") {
@@ -57,16 +61,15 @@ function metadata({version, create_revision, mod_revision, lease, value}) {
   );
 }
 
-function editButtons(current, reload, onDeleted) {
+function editButtons(current, onSaved, onDeleted) {
   const edit = async () => {
     if (await editValue(current)) {
-      reload();
+      onSaved();
     }
   };
   const remove = async () => {
     if (await deleteKey(current)) {
       onDeleted();
-      reload();
     }
   };
   return [button("Edit", edit, {class: "edit-only"}), button("Delete", remove, {class: "danger edit-only"})];

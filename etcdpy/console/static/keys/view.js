@@ -72,7 +72,7 @@ export function show(container, parameters, signal) {
     leavingKey.abort();
     leavingKey = new AbortController();
     container.classList.toggle("has-detail", Boolean(next.key));
-    showKey(detail, next, {open, onDeleted: showList, signal: AbortSignal.any([signal, leavingKey.signal])});
+    showKey(detail, next, {open, reloadList: showList, signal: AbortSignal.any([signal, leavingKey.signal])});
   }
 
   update(parameters);
