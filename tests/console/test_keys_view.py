@@ -380,6 +380,21 @@ def test_keyboard_alone_is_enough(console: Page, etcd_client: Client) -> None:
     expect(row(console, "000/")).to_have_attribute("aria-expanded", "false")
 
 
+def test_keyboard_skips_the_header(console: Page) -> None:
+    expect(console.get_by_text("There are no such keys.")).to_be_visible()
+    address = console.url
+    for key in ("Tab", "Enter", "Tab"):
+        console.keyboard.press(key)
+    assert console.url == address
+    expect(console.get_by_label("Prefix")).to_be_focused()
+
+
+def test_enter_selects_nothing_in_an_empty_list(console: Page) -> None:
+    expect(console.get_by_text("There are no such keys.")).to_be_visible()
+    console.get_by_role("tree").press("Enter")
+    expect(console.get_by_text("Select a key")).to_be_visible()
+
+
 # Failures.
 
 

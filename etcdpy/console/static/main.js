@@ -70,6 +70,11 @@ function start() {
     navigation.append(element("a", {href: link(name), "data-view": name}, title));
   }
   editMode.addEventListener("change", () => document.body.classList.toggle("editing", editMode.checked));
+  document.querySelector(".skip").addEventListener("click", (event) => {
+    // Following the link would replace the address of the view.
+    event.preventDefault();
+    container.focus();
+  });
   startSignIn(reopenView);
   window.addEventListener("hashchange", showLocation);
   showLocation();

@@ -95,7 +95,7 @@ export class VirtualList {
     const moves = {ArrowDown: 1, ArrowUp: -1, PageDown: page, PageUp: -page, Home: -this.count, End: this.count};
     if (event.key in moves) {
       this.activate(this.active + moves[event.key]);
-    } else if (event.key === "Enter" || event.key === " ") {
+    } else if (this.count && (event.key === "Enter" || event.key === " ")) {
       this.onActivate(this.active, event);
     } else {
       this.onKey(event);
