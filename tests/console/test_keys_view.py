@@ -312,6 +312,25 @@ def test_edit_fails_if_the_key_has_changed(console: Page, etcd_client: Client) -
     assert etcd_client.get("k").value == b"mine"
 
 
+@pytest.mark.parametrize("opener", ["Edit", "New key"])
+def test_typed_value_survives_a_cancelled_review(console: Page, etcd_client: Client, opener: str) -> None:
+    etcd_client.put("k", "first")
+    open_key(console, "k")
+    start_editing(console)
+    console.get_by_role("button", name=opener, exact=True).click()
+    dialog = console.get_by_role("dialog")
+    if opener == "New key":
+        dialog.get_by_label("Key", exact=True).fill("new")
+    dialog.get_by_label("Value").fill("with a tpyo")
+    dialog.get_by_role("button", name="Review").click()
+    console.get_by_role("dialog", name="Save").get_by_role("button", name="Cancel").click()
+    expect(dialog.get_by_label("Value")).to_have_value("with a tpyo")
+    dialog.get_by_label("Value").fill("corrected")
+    dialog.get_by_role("button", name="Review").click()
+    dialog.get_by_role("button", name="Save").click()
+    expect(value(console)).to_have_text("corrected")
+
+
 def test_binary_value_is_edited_as_digits_and_keeps_its_lease(console: Page, etcd_client: Client) -> None:
     lease = etcd_client.lease(600)
     etcd_client.put("k", b"\x00\xff", lease=lease)

@@ -26,30 +26,42 @@ export async function editValue(current) {
     "aria-label": text === null ? "Value as hex digits" : "Value",
     value: text ?? toDigits(current.value),
   });
-  const edited = await openDialog({
+  const key = await editAndSave(current, {
     title: `Edit ${keyLabel(current.key)}`,
     content: [text === null && element("p", {class: "hint"}, "This value is not text. Edit its bytes as hex digits."), area],
-    submitLabel: "Review",
-    submit: () => (text === null ? fromDigits(area.value) : fromText(area.value)),
-    isWide: true,
+    submit: () => ({key: current.key, value: text === null ? fromDigits(area.value) : fromText(area.value)}),
   });
-  return edited !== undefined && saveValue(current.key, current, edited);
+  return key !== null;
 }
 
 /** Ask for key and value of a new key. Returns the key, or null if none was created. */
 export async function createKey(prefix) {
   const area = element("textarea", {rows: "8", spellcheck: "false", "aria-label": "Value"});
-  const key = await openDialog({
+  return editAndSave(null, {
     title: "New key",
     content: [
       field("Key", {name: "key", value: keyLabel(prefix), required: true, autocomplete: "off", spellcheck: "false"}),
       labelled("Value", area),
     ],
-    submitLabel: "Review",
-    submit: (fields) => fromLabel(fields.key),
-    isWide: true,
+    submit: (fields) => ({key: fromLabel(fields.key), value: fromText(area.value)}),
   });
-  return key !== undefined && (await saveValue(key, null, fromText(area.value))) ? key : null;
+}
+
+/**
+ * Show a dialog whose result is `{key, value}`, then the review. Returns the saved key, or null.
+ *
+ * Cancelling the review leads back to the dialog, whose fields still have what was typed.
+ */
+async function editAndSave(current, editor) {
+  for (;;) {
+    const edited = await openDialog({...editor, submitLabel: "Review", isWide: true});
+    if (edited === undefined) {
+      return null;
+    }
+    if (await saveValue(edited.key, current, edited.value)) {
+      return edited.key;
+    }
+  }
 }
 
 /**
