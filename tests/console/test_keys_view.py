@@ -224,6 +224,13 @@ def test_versions_are_compared_and_restored(console: Page, etcd_client: Client) 
     assert etcd_client.get("k").value == b"same\nversion 0\n"
 
 
+def test_formatting_does_not_hide_a_difference(console: Page, etcd_client: Client) -> None:
+    revision = etcd_client.put("k", '{"a":1}').header.revision
+    etcd_client.put("k", '{ "a": 1 }')
+    open_key(console, f"k&compare={revision}")
+    expect(console.get_by_role("region", name="Difference")).to_contain_text('{"a":1}{ "a": 1 }')
+
+
 def test_deleted_key_is_restored(console: Page, etcd_client: Client) -> None:
     revision = etcd_client.put("k", "before").header.revision
     etcd_client.delete("k")

@@ -26,10 +26,11 @@ export function comparison(before, after, titles) {
   );
 }
 
-/** Return both values in the best format that they share. */
+/** Return both values in the best format that they share and in which they differ. */
 function toComparableText(...values) {
   const shared = [bestFormat(values[1]), "text"].find((format) => {
-    return values.every((bytes) => FORMATS[format].convert(bytes) !== null);
+    const [left, right] = values.map(FORMATS[format].convert);
+    return left !== null && right !== null && left !== right;
   });
   return values.map(FORMATS[shared ?? "hex"].convert);
 }
