@@ -76,6 +76,18 @@ def test_an_invalid_token_asks_again(signed_out: Page, etcd: Etcd) -> None:
     expect(page.get_by_label("Value", exact=True)).to_have_text("value of b")
 
 
+def test_signing_in_slowly_is_not_a_timeout(signed_out: Page, etcd: Etcd) -> None:
+    page = signed_out
+    page.clock.install()
+    page.goto(f"{etcd.url}/console/#/cluster")
+    page.reload()
+    expect(page.get_by_role("dialog")).to_be_visible()
+    # The clock then stands still, so that no later refresh can replace an error.
+    page.clock.pause_at(page.evaluate("Date.now() / 1000") + 60)
+    sign_in(page, "root")
+    expect(page.get_by_role("heading", name="The cluster is healthy")).to_be_visible()
+
+
 def test_a_refused_person_sees_what_is_allowed(signed_out: Page, etcd: Etcd) -> None:
     page = signed_out
     page.goto(f"{etcd.url}/console/#/keys")

@@ -44,14 +44,18 @@ export function onSignInNeeded(handler) {
   requestSignIn = handler;
 }
 
-/** Call a method of the gateway, for example `kv/range`, and return its response. */
-export async function call(method, request = {}, signal = undefined) {
-  return post(`/v3/${method}`, request, signal, (response) => response.json());
+/**
+ * Call a method of the gateway, for example `kv/range`, and return its response.
+ *
+ * `timeoutMs` needs a signal. It does not include the time in which the person signs in.
+ */
+export async function call(method, request = {}, signal = undefined, timeoutMs = 0) {
+  return post(`/v3/${method}`, request, {signal, timeoutMs}, (response) => response.json());
 }
 
 /** Call a method of the gateway on another member. `durationMs` is the time between the two members. */
-export async function callMember(memberId, method, request = {}, signal = undefined) {
-  return post(`members/${memberId}/${method}`, request, signal, async (response) => ({
+export async function callMember(memberId, method, request = {}, signal = undefined, timeoutMs = 0) {
+  return post(`members/${memberId}/${method}`, request, {signal, timeoutMs}, async (response) => ({
     response: await response.json(),
     durationMs: Number(response.headers.get("Server-Timing").split("dur=")[1]),
   }));
@@ -59,13 +63,13 @@ export async function callMember(memberId, method, request = {}, signal = undefi
 
 /** Call a method of the console's own server part. */
 export async function callConsole(method, request = {}, signal = undefined) {
-  return post(method, request, signal, (response) => response.json());
+  return post(method, request, {signal}, (response) => response.json());
 }
 
 /** Call a method of the gateway that returns a stream, and yield its messages. */
 export async function* stream(method, request, signal) {
   // The first message is part of the call: it may say that the person has to sign in.
-  const {first, messages} = await post(`/v3/${method}`, request, signal, async (response) => {
+  const {first, messages} = await post(`/v3/${method}`, request, {signal}, async (response) => {
     const messages = readMessages(response.body);
     return {first: await messages.next(), messages};
   });
@@ -119,11 +123,12 @@ export function signOut() {
   token = null;
 }
 
-async function post(path, request, signal, read) {
+async function post(path, request, {signal, timeoutMs = 0}, read) {
   for (;;) {
     const usedToken = token;
+    const limited = timeoutMs ? AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]) : signal;
     try {
-      return await read(await send(path, request, signal));
+      return await read(await send(path, request, limited));
     } catch (error) {
       if (!(error instanceof CallError && error.needsSignIn)) {
         throw error;

@@ -19,7 +19,7 @@ export class Cluster {
 
   /** Read the list of members and the status of each. Rejects if the list cannot be read. */
   async refresh() {
-    const {header, members} = await call("cluster/member/list", {}, this.#limit());
+    const {header, members} = await call("cluster/member/list", {}, this.signal, TIMEOUT_MS);
     this.servingId = header.member_id;
     // Members that have not started yet have no name.
     this.members = members.sort((a, b) => !a.name - !b.name || a.name?.localeCompare(b.name, "en", {numeric: true}));
@@ -29,7 +29,7 @@ export class Cluster {
 
   async #refreshMember(id) {
     try {
-      const {response, durationMs} = await this.callMember(id, "maintenance/status", {}, this.#limit());
+      const {response, durationMs} = await this.callMember(id, "maintenance/status", {}, this.signal, TIMEOUT_MS);
       this.reports.set(id, {status: response, durationMs});
     } catch (error) {
       if (this.signal.aborted || error.needsSignIn) {
@@ -40,17 +40,13 @@ export class Cluster {
     this.onChange();
   }
 
-  #limit() {
-    return AbortSignal.any([this.signal, AbortSignal.timeout(TIMEOUT_MS)]);
-  }
-
   /** Call a method on any member. The result is that of `callMember` of api.js. */
-  async callMember(id, method, request = {}, signal = undefined) {
+  async callMember(id, method, request = {}, signal = undefined, timeoutMs = 0) {
     if (id !== this.servingId) {
-      return callMember(id, method, request, signal);
+      return callMember(id, method, request, signal, timeoutMs);
     }
     performance.clearResourceTimings();
-    const response = await call(method, request, signal);
+    const response = await call(method, request, signal, timeoutMs);
     // Unlike the clock, this leaves out the time in which the request waits for a connection.
     const timing = performance.getEntriesByType("resource").find(({name}) => name.endsWith(`/v3/${method}`));
     return {response, durationMs: timing ? timing.responseStart - timing.requestStart : null};
