@@ -155,7 +155,7 @@ class MemberFlags:
     enable_console: bool = flag(
         BOOL,
         False,
-        "Serve the web console at /console/. The default is true if all client URLs are on loopback.",
+        "Serve the web console at /console/. By default it is served only on client URLs on loopback.",
     )
     feature_gates: str = flag(STRING, "", "Feature gates to set, as Gate=true,Other=false.")
 

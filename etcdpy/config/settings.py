@@ -118,11 +118,11 @@ class Config(
 
     @property
     def has_console(self) -> bool:
-        """Whether the web console is served."""
+        """Whether the web console is served. Without `--enable-console`, only this machine gets it."""
         if self.enable_console or self.is_set("enable-console"):
             return self.enable_console
-        urls = (*self.listen_client_urls, *self.listen_client_http_urls)
-        return self.enable_grpc_gateway and all(url.is_local for url in urls)
+        urls = self.listen_client_http_urls or self.listen_client_urls
+        return self.enable_grpc_gateway and any(url.is_local for url in urls)
 
     @property
     def election_ticks(self) -> int:

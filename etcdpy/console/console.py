@@ -47,6 +47,7 @@ class Console:
         self._member = member
         self._member_calls = MemberCalls(config, member)
         self._access = HttpAccess(config, member)
+        self._serves_other_machines = config.enable_console
 
     def start(self, listeners: Listeners) -> None:
         """Record the activity of the member until its listeners stop."""
@@ -62,12 +63,15 @@ class Console:
 
     async def _redirect_browser(self, request: Request) -> Response:
         """Lead browsers from the root to the console."""
-        if request.method == "GET" and "text/html" in request.headers.get("accept", ""):
+        is_browser = request.method == "GET" and "text/html" in request.headers.get("accept", "")
+        if is_browser and self._serves(request):
             return redirect(request, PREFIX)
         return not_found()
 
     async def _handle(self, request: Request) -> Response:
         """Serve a file with GET, and a call with POST."""
+        if not self._serves(request):
+            return not_found()
         # --cors is about the JSON gateway. Pages of other sites do not use the console.
         request.extra_headers = {}
         name = request.path.removeprefix(PREFIX)
@@ -83,6 +87,10 @@ class Console:
             return await self._call(request, name, body)
         except Exception as error:  # noqa: BLE001  # reported to the client, like those of the gateway
             return rpc_error_response(to_rpc_error(error))
+
+    def _serves(self, request: Request) -> bool:
+        """Return whether the console is on for this client. A client on a unix socket has no address."""
+        return self._serves_other_machines or not request.remote or is_loopback(request.remote)
 
     def _check_name(self, request: Request) -> Response | None:
         """Refuse names of other sites that lead to this machine (DNS rebinding)."""

@@ -6,6 +6,7 @@ import asyncio
 import json
 import time
 from base64 import b64encode
+from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
 from types import SimpleNamespace
@@ -22,7 +23,6 @@ from etcdpy.console.pages import HEADERS
 from etcdpy.rpc.http.access import HttpAccess
 from tests.rpc.fakes import FakeMember
 from tests.support.console import enable_auth, read_token
-from tests.support.inprocess import run
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -176,7 +176,7 @@ def test_calls_need_the_rights_of_a_user(etcd: Etcd, etcd_client: Client) -> Non
         ([], True),
         (["--listen-client-urls=http://[::1]:2379,http://127.0.0.2:2379,unix:///tmp/etcd.sock"], True),
         (["--listen-client-urls=http://0.0.0.0:2379"], False),
-        (["--listen-client-urls=http://127.0.0.1:2379,https://10.0.0.7:2379"], False),
+        (["--listen-client-urls=http://127.0.0.1:2379,https://10.0.0.7:2379"], True),
         (["--listen-client-http-urls=http://10.0.0.7:2380"], False),
         (["--listen-client-urls=http://0.0.0.0:2379", "--enable-console"], True),
         (["--enable-console=false"], False),
@@ -263,15 +263,28 @@ def test_requests_that_are_not_affected(given: Any) -> None:
     assert access().check(given) is None
 
 
+async def status_of(given: Any, *flags: str) -> int:
+    """Return the status with which a console answers a request."""
+    console = Console(load(list(flags), {}, []), FakeMember(), time.time_ns)
+    given.body = SimpleNamespace(read=lambda _: asyncio.sleep(0, b"{}"))
+    response = await console.routes()["/" if given.path == "/" else "/console/"](given)
+    assert response is not None
+    return response.status
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "status"),
+    [("GET", "/", 307), ("GET", "/console/", 200), ("POST", "/console/activity", 200)],
+)
+def test_other_machines_get_the_console_only_with_the_flag(method: str, path: str, status: int) -> None:
+    given = partial(request, method=method, path=path, query_string="", headers={"accept": "text/html"})
+    assert asyncio.run(status_of(given(remote="127.0.0.1"))) == status
+    assert asyncio.run(status_of(given(remote=""))) == status  # a unix socket
+    assert asyncio.run(status_of(given(remote="10.0.0.8"))) == 404
+    assert asyncio.run(status_of(given(remote="10.0.0.8"), "--enable-console")) == status
+
+
 @pytest.mark.parametrize(("host", "status"), [("app.example", 200), ("etcd.example:2379", 403)])
 def test_the_console_refuses_calls_of_other_sites_from_everywhere(host: str, status: int) -> None:
-    async def scenario() -> None:
-        console = Console(load([], {}, []), FakeMember(), time.time_ns)
-        handle = console.routes()["/console/"]
-        body = SimpleNamespace(read=lambda _: asyncio.sleep(0, b"{}"))
-        given = request(remote="10.0.0.7", host=host, method="POST", path="/console/activity", body=body)
-        response = await handle(given)
-        assert response is not None
-        assert response.status == status
-
-    run(scenario())
+    given = request(remote="10.0.0.7", host=host, method="POST", path="/console/activity")
+    assert asyncio.run(status_of(given, "--enable-console")) == status
