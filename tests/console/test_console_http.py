@@ -127,6 +127,7 @@ def test_only_the_files_of_the_console_are_served(server: Etcd, path: str) -> No
         ("POST", "versions", b'{"key":5}', 400),
         ("POST", "versions", b'{"key":"%"}', 400),
         ("POST", "versions", b'{"key":"aw==","before":"x"}', 400),
+        ("POST", "versions", b'{"key":"aw==","before":1e999}', 400),
         ("POST", "versions", b"[" * 100_000, 400),
         ("POST", "versions", b" " * (1 << 21), 413),
     ],
