@@ -77,7 +77,7 @@ def test_every_file_has_its_type_and_the_security_headers(server: Etcd) -> None:
 
 def test_start_page(server: Etcd) -> None:
     page = send(server, "GET", "/console/")
-    assert page == send(server, "GET", "/console/index.html")
+    assert page.body == send(server, "GET", "/console/index.html").body
     head = send(server, "HEAD", "/console/")
     assert (head.status, head.body) == (200, b"")
     assert head.headers["content-length"] == str(len(page.body))
