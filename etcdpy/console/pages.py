@@ -46,5 +46,6 @@ def _pages() -> dict[str, Response]:
         path.relative_to(_STATIC).as_posix(): Response(
             200, path.read_bytes(), _CONTENT_TYPES[path.suffix], HEADERS
         )
-        for path in _STATIC.rglob("*.*")
+        for path in _STATIC.rglob("*")
+        if path.suffix in _CONTENT_TYPES
     }

@@ -18,8 +18,8 @@ import etcdpy.console
 from etcdpy.config.sources import load
 from etcdpy.config.validation import check
 from etcdpy.config.value_types import ConfigError
+from etcdpy.console import pages
 from etcdpy.console.console import Console
-from etcdpy.console.pages import HEADERS
 from etcdpy.rpc.http.access import HttpAccess
 from tests.rpc.fakes import FakeMember
 from tests.support.console import enable_auth, read_token
@@ -71,8 +71,17 @@ def test_every_file_has_its_type_and_the_security_headers(server: Etcd) -> None:
         page = send(server, "GET", f"/console/{path.relative_to(STATIC).as_posix()}")
         assert (page.status, page.body) == (200, path.read_bytes()), path
         assert page.headers["content-type"].startswith(types[path.suffix])
-        assert {name.lower(): value for name, value in HEADERS.items()}.items() <= page.headers.items()
+        assert {name.lower(): value for name, value in pages.HEADERS.items()}.items() <= page.headers.items()
         assert not [name for name in page.headers if name.startswith("access-control-")]
+
+
+def test_files_of_other_types_are_ignored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Editors leave such files in a working copy."""
+    for name in ("main.js", ".main.js.swp"):
+        (tmp_path / name).touch()
+    monkeypatch.setattr(pages, "_STATIC", tmp_path)
+    monkeypatch.setattr(pages, "_pages", pages._pages.__wrapped__)  # without the cache
+    assert [pages.find_page(name).status for name in ("main.js", ".main.js.swp")] == [200, 404]
 
 
 def test_start_page(server: Etcd) -> None:
