@@ -33,7 +33,9 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
     playwright.expect.set_options(timeout=1000 * STEP_SECONDS_MAX)
     with playwright.sync_playwright() as driver:
         environment = {**os.environ, **ignore_interfaces(tmp_path_factory.mktemp("preload"))}
-        browser = driver.chromium.launch(executable_path=program, args=["--no-sandbox"], env=environment)
+        # Names of other sites lead to this machine.
+        arguments = ["--host-resolver-rules=MAP *.example 127.0.0.1", "--no-proxy-server"]
+        browser = driver.chromium.launch(executable_path=program, args=arguments, env=environment)
         yield browser
         browser.close()
 
