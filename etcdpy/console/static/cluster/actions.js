@@ -40,12 +40,11 @@ function moveLeader({ID}, cluster) {
 function defragment({ID}, cluster) {
   const name = cluster.name(ID);
   const {dbSize, dbSizeInUse = "0"} = cluster.status(ID);
-  const others = ID === cluster.leaderId ? " It is the leader, so writes to the other members wait too." : "";
   return confirmAction({
     title: `Defragment ${name}?`,
     message:
       `The database has ${formatBytes(dbSize)}, of which ${formatBytes(dbSizeInUse)} are in use. ${name} writes it ` +
-      `to a new file without the unused space, and does not answer requests meanwhile.${others}`,
+      "to a new file without the unused space. A member that runs etcd instead of etcdpy answers no requests meanwhile.",
     label: "Defragment",
     action: async () => {
       await cluster.callMember(ID, "maintenance/defragment");
