@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
 from tests.support.console import expect
@@ -18,7 +19,9 @@ def test_a_lease_shows_its_keys_and_is_revoked(console: Page, etcd_client: Clien
     console.get_by_role("link", name="Leases").click()
     row = console.get_by_role("row", name=f"{lease.id:016x}")
     expect(row).to_contain_text("500 s")
-    expect(row).to_contain_text("498 s")
+    remaining = row.get_by_role("gridcell").nth(2)
+    expect(remaining).not_to_have_text(remaining.text_content())
+    expect(remaining).to_have_text(re.compile(r"^4\d\d s$"))
     row.click()
     expect(console.get_by_role("link", name="/session/1")).to_be_visible()
     revoke = console.get_by_role("button", name="Revoke")
@@ -43,8 +46,10 @@ def test_a_lease_shows_its_keys_and_is_revoked(console: Page, etcd_client: Clien
 def test_only_the_leases_in_view_are_read(console: Page, etcd_client: Client) -> None:
     for _ in range(100):
         etcd_client.lease(1000)
-    reads = []
-    console.on("request", lambda request: reads.append(request.url) if "timetolive" in request.url else None)
+    reads = set()
+    console.on(
+        "request", lambda request: reads.add(request.post_data) if "timetolive" in request.url else None
+    )
     console.get_by_role("link", name="Leases").click()
     expect(console.get_by_text("100 leases")).to_be_visible()
     expect(console.get_by_text("…")).to_have_count(3 * 10)  # the rows drawn below those in view
