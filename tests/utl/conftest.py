@@ -6,6 +6,7 @@ import contextlib
 import io
 import os
 import re
+import socket
 import subprocess
 import sys
 from dataclasses import dataclass
@@ -22,7 +23,7 @@ from tests.support.programs import clean_environment, reference_program
 from tests.support.server import Server
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from etcdpy.proto.kv_pb2 import KeyValue
     from tests.support.programs import Kind
@@ -262,12 +263,24 @@ def save_snapshot(server: Server, target: Path, *flags: str) -> None:
     assert done.returncode == 0, done.stderr
 
 
+def keep_ports(stopped: StoppedServer) -> Iterator[StoppedServer]:
+    """Yield a server whose ports stay reserved, because tests start it again minutes later.
+
+    `free_ports` skips a bound port. A server can still listen there, because both set SO_REUSEADDR.
+    """
+    with socket.socket() as client, socket.socket() as peer:
+        for holder, port in ((client, stopped.server.client_port), (peer, stopped.server.peer_port)):
+            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            holder.bind(("127.0.0.1", port))
+        yield stopped
+
+
 @pytest.fixture(scope="session")
-def etcd_server(reference: Kind, tmp_path_factory: pytest.TempPathFactory) -> StoppedServer:
+def etcd_server(reference: Kind, tmp_path_factory: pytest.TempPathFactory) -> Iterator[StoppedServer]:
     """A stopped etcd member. The low snapshot count makes it write several raft snapshots."""
-    return fill_and_stop(reference, tmp_path_factory.mktemp("go"), ("--snapshot-count=40",))
+    yield from keep_ports(fill_and_stop(reference, tmp_path_factory.mktemp("go"), ("--snapshot-count=40",)))
 
 
 @pytest.fixture(scope="session")
-def etcdpy_server(candidate: Kind, tmp_path_factory: pytest.TempPathFactory) -> StoppedServer:
-    return fill_and_stop(candidate, tmp_path_factory.mktemp("ours"))
+def etcdpy_server(candidate: Kind, tmp_path_factory: pytest.TempPathFactory) -> Iterator[StoppedServer]:
+    yield from keep_ports(fill_and_stop(candidate, tmp_path_factory.mktemp("ours")))
