@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 PIECE_ROWS_MIN: Final = 64
 PIECE_ROWS_MAX: Final = 4096
 # A scan of values reads its last piece twice, so its pieces are smaller.
-VALUES_MAX: Final = 512
+VALUES_MAX: Final = 128
 
 # Appended to a key, it makes the next possible key.
 AFTER: Final = b"\x00"

@@ -10,7 +10,6 @@ grows too large is split in the middle; an empty one is joined to the one before
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
 from typing import Final
 
 from etcdpy.backend import Backend, Bucket
@@ -129,5 +128,5 @@ class KeyCounts:
                 self._store(segment)
 
 
-def count_live(entries: Iterable[bytes]) -> int:
+def count_live(entries: list[bytes]) -> int:
     return sum(len(entry) != TOMBSTONE_BYTES for entry in entries)
