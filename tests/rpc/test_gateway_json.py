@@ -221,7 +221,13 @@ def test_text_after_the_first_value_is_ignored() -> None:
 
 
 KEY_VALUES = st.builds(
-    KeyValue, key=st.binary(max_size=20), value=st.binary(max_size=20), version=INT64, lease=INT64
+    KeyValue,
+    key=st.binary(max_size=20),
+    value=st.binary(max_size=20),
+    create_revision=INT64,
+    mod_revision=INT64,
+    version=INT64,
+    lease=INT64,
 )
 RESPONSES = st.one_of(
     st.builds(

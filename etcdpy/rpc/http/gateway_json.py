@@ -24,6 +24,8 @@ from typing import TYPE_CHECKING, Any
 
 from google.protobuf.descriptor import FieldDescriptor
 
+from etcdpy.proto.kv_pb2 import KeyValue
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
@@ -84,6 +86,22 @@ def encode_in_steps(message: Message) -> Iterator[str]:
     yield "}" if before == "," else "{}"
 
 
+def _write_key_value(kv: KeyValue) -> str:
+    """Return the same as `encode`, but faster. Lists and events consist mostly of these messages."""
+    text = f',"key":{_write_bytes(key)}' if (key := kv.key) else ""
+    if number := kv.create_revision:
+        text += f',"create_revision":"{number}"'
+    if number := kv.mod_revision:
+        text += f',"mod_revision":"{number}"'
+    if number := kv.version:
+        text += f',"version":"{number}"'
+    if value := kv.value:
+        text += f',"value":{_write_bytes(value)}'
+    if number := kv.lease:
+        text += f',"lease":"{number}"'
+    return f"{{{text[1:]}}}"
+
+
 def _write(mapping: _MessageMapping, message: Message) -> str:
     parts = []
     for name, prefix, write, is_repeated, has_presence in mapping.fields:
@@ -122,6 +140,8 @@ _WRITERS: dict[int, Callable[[Any], str]] = {
 
 
 def _writer(field: FieldDescriptor) -> Callable[[Any], str]:
+    if field.message_type is KeyValue.DESCRIPTOR:
+        return _write_key_value
     if field.message_type is not None:
         # `encode` looks the mapping up at run time, because a Txn may contain another Txn.
         return encode
