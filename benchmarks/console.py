@@ -1,6 +1,6 @@
 """Measures how fast the console shows many keys, and how much it delays other clients.
 
-    python -m benchmarks.console [--keys 200000] [--rounds 8] [--save console]
+    python -m benchmarks.console [--keys 200000] [--rounds 24] [--save console]
 
 A person opens a directory in a real browser, scrolls through its keys and selects some, while another client
 puts keys at a constant rate. A browser on the same processors delays everything, also without any request. So
@@ -180,7 +180,7 @@ def main() -> int:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--keys", type=int, default=200_000)
-    parser.add_argument("--rounds", type=int, default=8)
+    parser.add_argument("--rounds", type=int, default=24)
     parser.add_argument("--save", metavar="NAME")
     options = parser.parse_args()
     with (
