@@ -91,6 +91,22 @@ def test_learner_is_promoted_becomes_leader_and_is_removed(candidate: Kind, tmp_
 
 
 @pytest.mark.cluster
+def test_learner_that_missed_its_removal_ends(candidate: Kind, tmp_path: Path) -> None:
+    """It gets no more entries and starts no election. It only notices that its streams are refused."""
+    with MixedCluster(tmp_path, [candidate], ["--strict-reconfig-check=false"]) as cluster:
+        learner = cluster.new_member("learner", candidate)
+        cluster.join(learner, learner=True)
+        removal = pb.MemberRemoveRequest(ID=cluster.id_of(learner))
+        cluster.kill(learner)
+        with Client(cluster.leader().endpoint) as client:
+            assert not isinstance(client.outcome(removal), Refusal)
+        cluster.launch(learner)
+        assert learner.process is not None
+        assert learner.process.wait(DEADLINE_S) == 0
+        assert "permanently removed from the cluster" in learner.log_path.read_text()
+
+
+@pytest.mark.cluster
 def test_changes_that_would_endanger_the_quorum_are_refused(candidate: Kind, tmp_path: Path) -> None:
     with MixedCluster(tmp_path, [candidate] * 3) as cluster:
         leader = cluster.leader()
