@@ -60,6 +60,7 @@ def test_acknowledged_changes_survive_a_stop_at_some_steps(
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("scenario", ["member", "restore", "install"])
 def test_acknowledged_changes_survive_a_stop_at_every_step(
     library: Path, tmp_path: Path, scenario: str
