@@ -229,7 +229,8 @@ class MemberApi:
             lessor.when_revoked(lease_id, lambda: self.renew_lease(lease_id, done))
             return
         except NotPrimary:
-            # This member has been elected, but has not yet applied all entries of earlier terms.
+            # This member has been elected, but has not yet applied all entries of earlier terms. Forwarding
+            # repeats the request until this member or the next leader can answer it.
             self._forwarding.renew_lease(lease_id, done)
             return
         except LeaseError as error:

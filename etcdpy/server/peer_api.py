@@ -192,15 +192,17 @@ class PeerApi:
         self._call_as_leader(lambda: self.api.lease_time_to_live(request, answered), done)
 
     def _call_as_leader(self, action: Callable[[], None], done: Respond, *, at_once: bool = False) -> None:
-        """Call `action` if this member is the leader.
+        """Call `action` if this member is the leader and has the deadlines of the leases.
 
         Unless `at_once`, this is checked after it has applied everything that is committed now.
+        A leader that was just elected refuses, and the sender repeats the request. Otherwise it would forward
+        a renewal to itself again and again.
         """
 
         def caught_up(error: Exception | None) -> None:
             if error is not None:
                 done(500, error_text(error).encode())
-            elif not self.member.is_leader:
+            elif not (self.member.is_leader and self.member.state.lessor.is_primary):
                 done(400, b"not a primary lessor")
             else:
                 action()

@@ -140,7 +140,7 @@ class SimPeers(LeaderRequests):
             leader_id = member.leader_id
             if clock.now >= deadline or member.is_stopped:
                 done(Result(error=Timeout() if leader_id else NoLeader()))
-            elif leader_id in (0, self._id):
+            elif not leader_id:
                 pause()
             else:
                 self._call(leader_id, ask, answered)

@@ -1,0 +1,56 @@
+"""Lease requests to a leader that has been elected, but has not yet applied the first entry of its term."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.lease_pb2 import LeaseInternalRequest
+from tests.server.three_members import LEASE, ThreeMembers
+
+if TYPE_CHECKING:
+    from etcdpy.server.proposals import Result
+    from etcdpy.testing.simulation.machine import Process
+
+pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+
+TTL_S = 60
+
+
+def change_leader(cluster: ThreeMembers) -> Process:
+    """Grant a lease, transfer the leadership, and return the new leader at the moment of its election."""
+    old = cluster.elect()
+    cluster.propose(old, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=TTL_S))
+    new = next(process for process in cluster.processes if process is not old)
+    old.member.transfer_leadership(new.member.member_id, lambda error: None)
+    old.run_pending()
+    while not new.member.is_leader:
+        handler, argument = cluster.clock.next()
+        handler(argument)
+    assert not new.member.state.lessor.is_primary
+    return new
+
+
+def test_forwarded_lease_requests_are_refused() -> None:
+    """If the leader forwarded a renewal again, to itself, that would use up all its connections."""
+    peer_api = change_leader(ThreeMembers()).peer_api
+    renewal = pb.LeaseKeepAliveRequest(ID=LEASE)
+    lookup = LeaseInternalRequest(LeaseTimeToLiveRequest=pb.LeaseTimeToLiveRequest(ID=LEASE))
+    answers: list[tuple[int, bytes]] = []
+
+    def answered(status: int, body: bytes) -> None:
+        answers.append((status, body))
+
+    peer_api.renew_lease(renewal.SerializeToString(), answered)
+    peer_api.lease_time_to_live(lookup.SerializeToString(), answered)
+    assert answers == [(400, b"not a primary lessor")] * 2
+
+
+def test_the_renewal_of_a_client_is_repeated_until_it_succeeds() -> None:
+    cluster = ThreeMembers()
+    results: list[Result] = []
+    change_leader(cluster).api.renew_lease(LEASE, results.append)
+    cluster.run_until(lambda: bool(results))
+    assert results[0].response == pb.LeaseKeepAliveResponse(ID=LEASE, TTL=TTL_S)
