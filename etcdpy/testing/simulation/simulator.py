@@ -442,7 +442,7 @@ class Simulator:
             self._start_machine(machine)
         deadline = self.clock.now + CALM_S
         while not self._is_calm():
-            self._refuse_streams_of_removed_members()
+            self._end_removed_members()
             for handler, argument in islice(iter(self.clock.next, None), 20):
                 self.turn += 1
                 handler(argument)
@@ -452,18 +452,16 @@ class Simulator:
                     f"not stable {CALM_S} s after the last fault: {self._positions()}, watchers at {seen}"
                 )
 
-    def _refuse_streams_of_removed_members(self) -> None:
-        """End each member that has a peer which knows of its removal.
+    def _end_removed_members(self) -> None:
+        """End the members that have missed their removal.
 
-        A real member opens streams to its peers again and again, and ends when one is refused for this
-        reason. Refusing messages is not enough, because an idle learner sends none.
+        Refusing their messages is not enough, because an idle learner sends none. A real member ends when a
+        peer refuses its streams. If all peers that it knows have been replaced, an operator has to stop it.
         """
-        for machine in self.machines.values():
-            if machine.process is None:
-                continue
-            peers = [self._process(peer.id) for peer in machine.process.member.state.membership.members]
-            if any(peer is not None and peer.peer_api.is_removed(machine.id) for peer in peers):
-                self._refused(machine.id)
+        running = [machine.process for machine in self.machines.values() if machine.process is not None]
+        for member_id in self.machines:
+            if any(process.peer_api.is_removed(member_id) for process in running):
+                self._refused(member_id)
 
     def _is_calm(self) -> bool:
         """Return whether all members run and are equal, and no compaction or lease is pending."""
