@@ -186,14 +186,15 @@ class MemberApi:
 
     def renew_lease(self, lease_id: int, done: Done) -> None:
         """Renew a lease at the leader, which decides when leases expire."""
-        self._at_leader(
-            lambda: self._renew_lease(lease_id, done),
-            lambda: self._forwarding.renew_lease(lease_id, done),
-            done,
-        )
+        # Forwarding repeats the request until a leader answers it, which may be this member.
+        self.renew_lease_here(lease_id, done, lambda: self._forwarding.renew_lease(lease_id, done))
 
-    def _at_leader(self, here: Callable[[], None], forward: Callable[[], None], done: Done) -> None:
-        """Call `here` if this member is the leader, else `forward`.
+    def renew_lease_here(self, lease_id: int, done: Done, otherwise: Callable[[], None]) -> None:
+        """Renew a lease if this member has the deadlines of the leases, else call `otherwise`."""
+        self._at_leader(lambda: self._renew_lease(lease_id, done, otherwise), otherwise, done)
+
+    def _at_leader(self, here: Callable[[], None], otherwise: Callable[[], None], done: Done) -> None:
+        """Call `here` if this member is the leader, else `otherwise`.
 
         After a pause of the process, a quorum has to confirm the leader first, because there may be a new
         one.
@@ -206,14 +207,14 @@ class MemberApi:
             elif member.is_leader:
                 here()
             else:
-                forward()
+                otherwise()
 
         if member.is_leader and not member.is_confirmed_leader:
             member.confirm_read(confirmed)
         else:
             confirmed(None)
 
-    def _renew_lease(self, lease_id: int, done: Done) -> None:
+    def _renew_lease(self, lease_id: int, done: Done, otherwise: Callable[[], None]) -> None:
         member = self._member
         lessor = member.state.lessor
         lease = lessor.lookup(lease_id)
@@ -226,12 +227,11 @@ class MemberApi:
             ttl = lessor.renew(lease_id, member.clock())
         except LeaseExpired:
             # If another member is elected before the revocation, it fails and the lease continues there.
-            lessor.when_revoked(lease_id, lambda: self.renew_lease(lease_id, done))
+            lessor.when_revoked(lease_id, lambda: self.renew_lease_here(lease_id, done, otherwise))
             return
         except NotPrimary:
-            # This member has been elected, but has not yet applied all entries of earlier terms. Forwarding
-            # repeats the request until this member or the next leader can answer it.
-            self._forwarding.renew_lease(lease_id, done)
+            # This member has been elected, but has not yet applied all entries of earlier terms.
+            otherwise()
             return
         except LeaseError as error:
             done(Result(error=error))

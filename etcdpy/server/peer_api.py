@@ -154,7 +154,11 @@ class PeerApi:
     # Requests that only the leader answers.
 
     def renew_lease(self, data: bytes, done: Respond) -> None:
-        """Handle POST /leases. Call `done(status, body)`."""
+        """Handle POST /leases. Call `done(status, body)`.
+
+        The renewal is never forwarded again, because its sender repeats it. A leader that was just elected
+        would forward it to itself without end.
+        """
         try:
             request = pb.LeaseKeepAliveRequest.FromString(data)
         except DecodeError:
@@ -162,7 +166,9 @@ class PeerApi:
             return
 
         def renew() -> None:
-            self.api.renew_lease(request.ID, lambda result: _answer_lease(result, done))
+            self.api.renew_lease_here(
+                request.ID, lambda result: _answer_lease(result, done), lambda: _answer_not_primary(done)
+            )
 
         at_once = self._renews_at_once and self.member.state.lessor.lookup(request.ID) is not None
         self._call_as_leader(renew, done, at_once=at_once)
@@ -195,15 +201,13 @@ class PeerApi:
         """Call `action` if this member is the leader and has the deadlines of the leases.
 
         Unless `at_once`, this is checked after it has applied everything that is committed now.
-        A leader that was just elected refuses, and the sender repeats the request. Otherwise it would forward
-        a renewal to itself again and again.
         """
 
         def caught_up(error: Exception | None) -> None:
             if error is not None:
                 done(500, error_text(error).encode())
             elif not (self.member.is_leader and self.member.state.lessor.is_primary):
-                done(400, b"not a primary lessor")
+                _answer_not_primary(done)
             else:
                 action()
 
@@ -242,12 +246,16 @@ class PeerApi:
         self.api.change_members(pb.MemberPromoteRequest(ID=member_id), promoted, token)
 
 
+def _answer_not_primary(done: Respond) -> None:
+    done(400, b"not a primary lessor")
+
+
 def _answer_lease(result: Result, done: Respond, response: Response | None = None) -> None:
     response = response or result.response
     if isinstance(result.error, LeaseNotFound):
         done(404, b"lease not found")
     elif isinstance(result.error, NotPrimary):
-        done(400, b"not a primary lessor")
+        _answer_not_primary(done)
     elif result.error is not None or response is None:
         done(500, str(result.error).encode())
     else:

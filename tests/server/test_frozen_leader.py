@@ -94,6 +94,22 @@ def test_a_leader_forwards_lease_requests_after_a_pause() -> None:
     assert (forwarding.renewed, forwarding.looked_up, results) == ([LEASE] * 2, [LEASE] * 2, [])
 
 
+def test_a_forwarded_renewal_is_not_forwarded_again_after_a_pause() -> None:
+    """Its sender has asked the next leader meanwhile. A late copy would lengthen the lease."""
+    cluster = ThreeMembers()
+    old = cluster.elect()
+    cluster.propose(old, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=TTL_S))
+    cluster.frozen = old
+    cluster.keep_alive(FROZEN_S)
+    cluster.frozen = None
+
+    answers: list[tuple[int, bytes]] = []
+    renewal = pb.LeaseKeepAliveRequest(ID=LEASE).SerializeToString()
+    old.peer_api.renew_lease(renewal, lambda status, body: answers.append((status, body)))
+    cluster.run_until(lambda: bool(answers))
+    assert answers == [(400, b"not a primary lessor")]
+
+
 def test_a_renewal_that_waits_for_a_revocation_is_forwarded_to_the_next_leader() -> None:
     cluster = ThreeMembers()
     old = cluster.elect()
