@@ -29,7 +29,8 @@ from etcdpy.wal import Log as WalLog
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-SEEDS_MAX = 200
+# The rarest bug shows in fewer than one of 100 seeds, and each change of the server selects other ones.
+SEEDS_MAX = 1000
 TURNS = 10_000
 
 
