@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.auth import NO_USER, AuthError
 from etcdpy.cluster.membership import MemberNotFound, MemberNotLearner
-from etcdpy.lease import LeaseNotFound, NotPrimary
+from etcdpy.lease import LeaseNotFound
 from etcdpy.logs.logger import error_text
 from etcdpy.mvcc import Compacted, FutureRevision
 from etcdpy.proto import rpc_pb2 as pb
@@ -254,8 +254,6 @@ def _answer_lease(result: Result, done: Respond, response: Response | None = Non
     response = response or result.response
     if isinstance(result.error, LeaseNotFound):
         done(404, b"lease not found")
-    elif isinstance(result.error, NotPrimary):
-        _answer_not_primary(done)
     elif result.error is not None or response is None:
         done(500, str(result.error).encode())
     else:
