@@ -73,13 +73,19 @@ def api_of(process: Process, forwarding: Forwarding) -> MemberApi:
     return MemberApi(process.member, unused, forwarding, unused, unused, unused, unused)
 
 
-def test_a_leader_forwards_lease_requests_after_a_pause() -> None:
-    cluster = ThreeMembers()
+def pause_leader(cluster: ThreeMembers) -> Process:
+    """Grant a lease, pause the leader until it has a successor, and return it."""
     old = cluster.elect()
     cluster.propose(old, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=TTL_S))
     cluster.frozen = old
     cluster.keep_alive(FROZEN_S)
     cluster.frozen = None
+    return old
+
+
+def test_a_leader_forwards_lease_requests_after_a_pause() -> None:
+    cluster = ThreeMembers()
+    old = pause_leader(cluster)
 
     # Requests before and after its first tick.
     forwarding, results = Forwarding(), []
@@ -97,11 +103,7 @@ def test_a_leader_forwards_lease_requests_after_a_pause() -> None:
 def test_a_forwarded_renewal_is_not_forwarded_again_after_a_pause() -> None:
     """Its sender has asked the next leader meanwhile. A late copy would lengthen the lease."""
     cluster = ThreeMembers()
-    old = cluster.elect()
-    cluster.propose(old, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=TTL_S))
-    cluster.frozen = old
-    cluster.keep_alive(FROZEN_S)
-    cluster.frozen = None
+    old = pause_leader(cluster)
 
     answers: list[tuple[int, bytes]] = []
     renewal = pb.LeaseKeepAliveRequest(ID=LEASE).SerializeToString()
