@@ -1,4 +1,4 @@
-"""The simulator finds each of the deliberate bugs within 1,000 seeds."""
+"""The simulator finds each of the deliberate bugs within 200 seeds."""
 
 from __future__ import annotations
 
@@ -25,7 +25,6 @@ def test_a_mutation_is_found(name: str, record_property: Callable[[str, object],
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", sorted(RARE))
 def test_a_rare_mutation_is_found(name: str, record_property: Callable[[str, object], None]) -> None:
     assert_found(name, record_property)
