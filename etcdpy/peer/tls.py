@@ -20,15 +20,8 @@ import ssl
 import time
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.tls.certificates import (
-    BadCertificate,
-    alternative_names,
-    common_name,
-    has_name,
-    load_revocation_list,
-    make_self_signed,
-    serial_number,
-)
+from etcdpy.tls.certificates import BadCertificate, load_revocation_list, make_self_signed, serial_number
+from etcdpy.tls.identity import alternative_names, common_name, has_name
 from etcdpy.tls.settings import (
     BadTls,
     TlsFiles,
@@ -86,6 +79,10 @@ class _Connection(ssl.SSLObject):
         except ssl.SSLError as error:
             context.log_failure(error)
             raise
+        except BadCertificate as error:
+            rejection = _rejected(str(error))
+            context.log_failure(rejection)
+            raise rejection from error
 
 
 class _Context(ssl.SSLContext):
@@ -206,6 +203,8 @@ class PeerTls:
         for one in (certificate, *received_chain(connection)):
             if self._revoked and serial_number(one) in self._revoked:
                 raise _rejected(f"certificate serial {serial_number(one):x} has been revoked")
+        if not self._config.peer_skip_client_san_verification:
+            alternative_names(certificate)  # raises now if `is_address_allowed` could not read them
         self._check_names(connection)
 
     def _check_names(self, connection: ssl.SSLObject) -> None:

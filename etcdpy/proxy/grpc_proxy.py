@@ -23,7 +23,8 @@ from etcdpy.proxy.grpc.namespace import Namespace
 from etcdpy.proxy.grpc.server import Proxy, ProxySettings
 from etcdpy.rpc.port.listeners import port_limits
 from etcdpy.server.exception_handler import ExceptionHandler
-from etcdpy.tls.certificates import common_name
+from etcdpy.tls.certificates import BadCertificate
+from etcdpy.tls.identity import common_name, read_certificate
 from etcdpy.tls.settings import load_trusted_cas, path_or_none
 
 if TYPE_CHECKING:
@@ -169,7 +170,7 @@ async def serve(options: Options, port: Config, log: Logger) -> signal.Signals:
     try:
         proxy = Proxy(read_settings(options, port, tuple(one.url for one in found)), log)
         await proxy.start()
-    except (OSError, BadEndpoint, ValueError) as error:
+    except (OSError, BadCertificate, BadEndpoint, ValueError) as error:
         raise CommandError(error_text(error)) from error
     log.info("started gRPC proxy", address=", ".join(proxy.urls))
     process.notify_init(log)
@@ -180,7 +181,7 @@ async def serve(options: Options, port: Config, log: Logger) -> signal.Signals:
 
 
 def read_settings(options: Options, port: Config, found: tuple[str, ...]) -> ProxySettings:
-    """Return the settings of the proxy for these endpoints. Raises OSError, BadEndpoint, ValueError."""
+    """Return the settings for these endpoints. Raises OSError, BadCertificate, BadEndpoint, ValueError."""
     ca, cert, key = (path_or_none(options.text(name)) for name in ("cacert", "cert", "key"))
     verify = not options.is_set("insecure-skip-tls-verify")
     tls = Tls(ca=ca, cert=cert, key=key, verify=verify) if ca or cert or key or not verify else None
@@ -192,7 +193,7 @@ def read_settings(options: Options, port: Config, found: tuple[str, ...]) -> Pro
         context.verify_mode = ssl.CERT_NONE
     if cert is not None:
         context.load_cert_chain(cert, key)
-        name = common_name(ssl.PEM_cert_to_DER_cert(cert.read_text()))
+        name = common_name(read_certificate(cert))
         if name:  # with --client-cert-auth, every client would have the permissions of this user
             raise CommandError(f"cert has non empty Common Name ({name}): {cert}")
     namespace = options.text("namespace").encode("utf-8", "surrogateescape")

@@ -1,8 +1,4 @@
-"""Creates self-signed certificates (`--auto-tls`), and reads names and serial numbers from certificates.
-
-OpenSSL verifies chains and signatures. Names are compared as in Go: only subject alternative names count, a
-wildcard matches exactly one label, and an IP address only matches an address.
-"""
+"""Creates self-signed certificates (`--auto-tls`), and reads revocation lists."""
 
 from __future__ import annotations
 
@@ -25,7 +21,7 @@ DAYS_PER_YEAR = 365
 
 
 class BadCertificate(Exception):
-    """A certificate cannot be created, or a revocation list is malformed."""
+    """A certificate cannot be created or read, or a revocation list is malformed."""
 
 
 def make_self_signed(directory: Path, hosts: Iterable[str], validity_years: int) -> tuple[Path, Path]:
@@ -124,38 +120,3 @@ def load_revocation_list(path: Path) -> frozenset[int]:
 def serial_number(certificate: bytes) -> int:
     """Return the serial number of a DER certificate."""
     return x509.load_der_x509_certificate(certificate).serial_number
-
-
-def common_name(certificate: bytes) -> str:
-    """Return the common name of a DER certificate, an empty string if it has none."""
-    subject = x509.load_der_x509_certificate(certificate).subject
-    names = subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-    return str(names[0].value) if names else ""
-
-
-def alternative_names(certificate: bytes) -> tuple[list[str], list[str]]:
-    """Return the host names and the addresses of a DER certificate, without the common name."""
-    parsed = x509.load_der_x509_certificate(certificate)
-    try:
-        names = parsed.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (x509.ExtensionNotFound, ValueError):
-        return [], []
-    addresses = [str(address) for address in names.get_values_for_type(x509.IPAddress)]
-    return names.get_values_for_type(x509.DNSName), addresses
-
-
-def has_name(certificate: bytes, wanted: str) -> bool:
-    """Return whether a DER certificate is valid for a host name or an IP address."""
-    hosts, addresses = alternative_names(certificate)
-    try:
-        address = ipaddress.ip_address(wanted.removeprefix("[").removesuffix("]"))
-    except ValueError:
-        return any(_matches(pattern, wanted) for pattern in hosts)
-    return str(address) in addresses
-
-
-def _matches(pattern: str, host: str) -> bool:
-    labels, wanted = pattern.lower().rstrip(".").split("."), host.lower().rstrip(".").split(".")
-    if len(labels) != len(wanted) or not all(wanted):
-        return False
-    return (labels[0] in ("*", wanted[0])) and labels[1:] == wanted[1:]

@@ -12,14 +12,8 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
-from etcdpy.tls.certificates import (
-    BadCertificate,
-    common_name,
-    has_name,
-    load_revocation_list,
-    make_self_signed,
-    serial_number,
-)
+from etcdpy.tls.certificates import BadCertificate, load_revocation_list, make_self_signed, serial_number
+from etcdpy.tls.identity import common_name, has_name
 from tests.support.pki import Authority, Identity
 
 if TYPE_CHECKING:

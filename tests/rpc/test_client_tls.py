@@ -494,7 +494,7 @@ def server_name(url: str) -> str:
     """Return the common name of the server's certificate."""
     _, _, number = url.rpartition(":")
     pem = ssl.get_server_certificate(("127.0.0.1", int(number)))
-    from etcdpy.tls.certificates import common_name
+    from etcdpy.tls.identity import common_name
 
     return common_name(ssl.PEM_cert_to_DER_cert(pem))
 

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 HOUR = datetime.timedelta(hours=1)
+ECDSA_SHA256 = bytes.fromhex("300a06082a8648ce3d040302")
 
 
 @dataclass(frozen=True)
@@ -99,6 +100,21 @@ class Authority:
         certificate = builder.sign(self._key, hashes.SHA256())
         return self.write(name, certificate, key)
 
+    def with_subject(self, *groups: Iterable[tuple[int, bytes]]) -> Identity:
+        """Issue a member's certificate with a subject that `cryptography` would not write.
+
+        Each group is a relative distinguished name. It has common names, each as string type and content.
+        """
+        identity = self.member("subject")
+        oid = _element(0x06, b"\x55\x04\x03")
+        sets = (b"".join(_element(0x30, oid + _element(*name)) for name in group) for group in groups)
+        subject = _element(0x30, b"".join(_element(0x31, one) for one in sets))
+        fields = identity.certificate.tbs_certificate_bytes[4:]  # without tag and length
+        signed = _element(0x30, fields.replace(identity.certificate.subject.public_bytes(), subject))
+        signature = _element(0x03, b"\0" + self._key.sign(signed, ec.ECDSA(hashes.SHA256())))
+        identity.cert.write_text(ssl.DER_cert_to_PEM_cert(_element(0x30, signed + ECDSA_SHA256 + signature)))
+        return identity
+
     def write(self, name: str, certificate: x509.Certificate, key: Key) -> Identity:
         identity = Identity(self.directory / f"{name}.pem", self.directory / f"{name}.key", certificate)
         identity.cert.write_bytes(_pem(certificate))
@@ -151,6 +167,15 @@ def _builder(subject: x509.Name, issuer: x509.Name, key: Key) -> x509.Certificat
         .not_valid_after(now + 24 * HOUR)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     )
+
+
+def _element(tag: int, content: bytes) -> bytes:
+    """Encode a DER element of less than 64 KiB."""
+    size = len(content)
+    length = (
+        bytes([size]) if size < 0x80 else bytes([0x81, size]) if size < 0x100 else b"\x82" + size.to_bytes(2)
+    )
+    return bytes([tag]) + length + content
 
 
 def _usage(*, ca: bool) -> x509.KeyUsage:

@@ -17,10 +17,9 @@ from urllib.parse import urlsplit
 from etcdpy.cluster.urls import is_loopback
 from etcdpy.http1.responses import error_response
 from etcdpy.rpc.http.gateway import OLD_PREFIX, PREFIX
+from etcdpy.tls.identity import common_name
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from etcdpy.config.settings import Config
     from etcdpy.http1.messages import Request, Response
     from etcdpy.rpc.grpc.member_view import RoutedMember
@@ -71,10 +70,13 @@ class HttpAccess:
             host = host_name(request.host)
             if self._hosts and WILDCARD not in self._hosts and host not in self._hosts:
                 return error_response(421, _UNKNOWN_HOST.format(_quoted(host)))
-        elif self._checks_common_names and request.path.startswith(_GATEWAYS):
-            certificate = request.get_extra_info("peercert")
-            if self._member.state.auth.is_enabled and _has_common_name(certificate):
-                return error_response(400, _COMMON_NAME_IGNORED)
+        elif (
+            self._checks_common_names
+            and request.path.startswith(_GATEWAYS)
+            and self._member.state.auth.is_enabled
+            and _has_common_name(request)
+        ):
+            return error_response(400, _COMMON_NAME_IGNORED)
         return None
 
     def check_page(self, request: Request, origin: str) -> Response | None:
@@ -128,7 +130,7 @@ def _quoted(text: str) -> str:
     return f'"{escaped}"'
 
 
-def _has_common_name(certificate: Mapping[str, object] | None) -> bool:
-    subject = (certificate or {}).get("subject", ())
-    assert isinstance(subject, tuple), f"a subject of type {type(subject).__name__}"
-    return any(name == "commonName" and value for part in subject for name, value in part)
+def _has_common_name(request: Request) -> bool:
+    connection = request.get_extra_info("ssl_object")
+    certificate = None if connection is None else connection.getpeercert(binary_form=True)
+    return certificate is not None and common_name(certificate) != ""

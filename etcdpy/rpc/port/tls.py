@@ -15,14 +15,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy.rpc.port.connection import ServedProtocols
-from etcdpy.tls.certificates import (
-    BadCertificate,
-    common_name,
-    has_name,
-    load_revocation_list,
-    make_self_signed,
-    serial_number,
-)
+from etcdpy.tls.certificates import BadCertificate, load_revocation_list, make_self_signed, serial_number
+from etcdpy.tls.identity import common_name, has_name
 from etcdpy.tls.settings import (
     BadTls,
     TlsFiles,
@@ -108,9 +102,12 @@ class ServerTls:
             if self._revoked and serial_number(one) in self._revoked:
                 raise ClientRejected(f"tls: certificate serial {serial_number(one):x} has been revoked")
         allowed = self._config.client_cert_allowed_hostname
-        if allowed and not any(has_name(certificate, name) for name in allowed):
-            raise ClientRejected("client certificate authentication failed")
-        return common_name(certificate)
+        try:
+            if allowed and not any(has_name(certificate, name) for name in allowed):
+                raise ClientRejected("client certificate authentication failed")
+            return common_name(certificate)
+        except BadCertificate as error:
+            raise ClientRejected(f"tls: {error}") from error
 
 
 def _files(config: Config) -> TlsFiles:

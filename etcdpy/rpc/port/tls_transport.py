@@ -329,8 +329,6 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                 return self._tls
             case "sslcontext":
                 return self._tls.context
-            case "peercert":
-                return self._tls.getpeercert()
             case _:
                 return self._raw.get_extra_info(name, default)
 
