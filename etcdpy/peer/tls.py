@@ -6,7 +6,7 @@ checks the time stamps of the files and passes the call to the context with the 
 files are invalid, this is logged once and the previous ones remain in use.
 
 OpenSSL verifies certificate chains and, for outgoing connections, host names. The additional checks of etcd's
-flags run in the last step of the handshake: revoked serial numbers of clients, and allowed names of either
+flags run in the last step of the handshake: revocation of a client's chain, and allowed names of either
 side. The comparison of a client's address with its certificate needs DNS. It runs later, before the first
 request of the connection is handled.
 """
@@ -20,15 +20,14 @@ import ssl
 import time
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.tls.certificates import BadCertificate, load_revocation_list, make_self_signed, serial_number
-from etcdpy.tls.identity import alternative_names, common_name, has_name
+from etcdpy.tls.certificates import BadCertificate, make_self_signed
+from etcdpy.tls.identity import RevocationLists, alternative_names, common_name, has_name
 from etcdpy.tls.settings import (
     BadTls,
     TlsFiles,
     configure_protocol,
     load_trusted_cas,
     path_or_none,
-    received_chain,
     require_client_certificates,
 )
 
@@ -127,8 +126,9 @@ class PeerTls:
         self._files = _files(config)
         self._stamps = self._files.stamps()
         self._failures_second = self._failures = 0
-        self._revoked: frozenset[int] = frozenset()
+        crl = path_or_none(config.peer_crl_file)
         try:
+            self._revocations = None if crl is None else RevocationLists(crl)
             self._load()
         except (OSError, BadCertificate) as error:
             raise BadTls(f"cannot use the TLS files of the peer port: {error}") from error
@@ -147,7 +147,7 @@ class PeerTls:
             self._stamps = stamps
             try:
                 self._load()
-            except (OSError, BadCertificate) as error:
+            except OSError as error:
                 self._log.error(
                     "failed to reload peer TLS files; the previous ones remain in use", error=str(error)
                 )
@@ -156,11 +156,8 @@ class PeerTls:
         return self
 
     def _load(self) -> None:
-        files = self._files
         # Nothing is assigned until all files are loaded, so a failure changes nothing.
-        server, client = self._load_server(), self._load_client()
-        revoked = load_revocation_list(files.crl) if files.crl is not None else frozenset()
-        self._server, self._client, self._revoked = server, client, revoked
+        self._server, self._client = self._load_server(), self._load_client()
 
     def _load_server(self) -> _Context:
         config, files = self._config, self._files
@@ -200,9 +197,8 @@ class PeerTls:
         certificate = connection.getpeercert(binary_form=True)
         if certificate is None:
             return
-        for one in (certificate, *received_chain(connection)):
-            if self._revoked and serial_number(one) in self._revoked:
-                raise _rejected(f"certificate serial {serial_number(one):x} has been revoked")
+        if self._revocations is not None:
+            self._revocations.check(connection)
         if not self._config.peer_skip_client_san_verification:
             alternative_names(certificate)  # raises now if `is_address_allowed` could not read them
         self._check_names(connection)
@@ -291,7 +287,6 @@ def _files(config: Config) -> TlsFiles:
         path_or_none(cert),
         path_or_none(key),
         path_or_none(config.peer_trusted_ca_file),
-        path_or_none(config.peer_crl_file),
         path_or_none(config.peer_client_cert_file),
         path_or_none(config.peer_client_key_file),
     )

@@ -1,4 +1,4 @@
-"""Creates self-signed certificates (`--auto-tls`), and reads revocation lists."""
+"""Creates self-signed certificates (`--auto-tls`)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ DAYS_PER_YEAR = 365
 
 
 class BadCertificate(Exception):
-    """A certificate cannot be created or read, or a revocation list is malformed."""
+    """A certificate cannot be created, read or accepted, or a revocation list is malformed."""
 
 
 def make_self_signed(directory: Path, hosts: Iterable[str], validity_years: int) -> tuple[Path, Path]:
@@ -99,24 +99,3 @@ def _write_new(path: Path, data: bytes, mode: int) -> None:
     with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
         file.write(data)
     temporary.replace(path)
-
-
-def load_revocation_list(path: Path) -> frozenset[int]:
-    """Return the serial numbers of a revocation list in PEM or DER.
-
-    Raises:
-        BadCertificate: the file is not a revocation list.
-        OSError: the file cannot be read.
-    """
-    data = path.read_bytes()
-    try:
-        load = x509.load_pem_x509_crl if b"-----BEGIN" in data else x509.load_der_x509_crl
-        revoked = load(data)
-    except ValueError as error:
-        raise BadCertificate(f"{path} is not a revocation list: {error}") from error
-    return frozenset(one.serial_number for one in revoked)
-
-
-def serial_number(certificate: bytes) -> int:
-    """Return the serial number of a DER certificate."""
-    return x509.load_der_x509_certificate(certificate).serial_number

@@ -10,7 +10,7 @@ from __future__ import annotations
 import ssl
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -49,8 +49,9 @@ VERSIONS = {
     "TLS1.3": ssl.TLSVersion.TLSv1_3,
 }
 
-# Modification time, size and inode of each file, None for a missing file.
-Stamps = tuple[tuple[int, int, int] | None, ...]
+# Modification time, size and inode of a file, None for a missing file.
+Stamp = tuple[int, int, int] | None
+Stamps = tuple[Stamp, ...]
 
 
 class BadTls(OSError):
@@ -67,17 +68,17 @@ class TlsFiles:
     cert: Path | None
     key: Path | None
     trusted_ca: Path | None
-    crl: Path | None
     client_cert: Path | None = None
     client_key: Path | None = None
 
     def stamps(self) -> Stamps:
         """Return values that change when a file is replaced or rewritten."""
-        paths = (self.cert, self.key, self.trusted_ca, self.crl, self.client_cert, self.client_key)
-        return tuple(_stamp(path) for path in paths if path is not None)
+        paths = (self.cert, self.key, self.trusted_ca, self.client_cert, self.client_key)
+        return tuple(file_stamp(path) for path in paths if path is not None)
 
 
-def _stamp(path: Path) -> tuple[int, int, int] | None:
+def file_stamp(path: Path) -> Stamp:
+    """Return a value that changes when the file is replaced or rewritten."""
     try:
         found = path.stat()
     except OSError:
@@ -129,9 +130,3 @@ def load_trusted_cas(context: ssl.SSLContext, trusted_ca: Path | None, purpose: 
         context.load_verify_locations(trusted_ca)
     else:
         context.load_default_certs(purpose)
-
-
-def received_chain(connection: ssl.SSLObject) -> list[bytes]:
-    """Return the chain that the peer has sent. It is empty before Python 3.13, which added the method."""
-    chain: Any = getattr(connection, "get_unverified_chain", None)
-    return [] if chain is None else list(chain() or ())

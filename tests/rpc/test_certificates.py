@@ -1,4 +1,4 @@
-"""Creating self-signed certificates, and reading names and serial numbers of client certificates."""
+"""Creating self-signed certificates, and reading names and revocation lists."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
-from etcdpy.tls.certificates import BadCertificate, load_revocation_list, make_self_signed, serial_number
-from etcdpy.tls.identity import common_name, has_name
+from etcdpy.tls.certificates import BadCertificate, make_self_signed
+from etcdpy.tls.identity import RevocationLists, common_name, has_name
 from tests.support.pki import Authority, Identity
 
 if TYPE_CHECKING:
@@ -75,10 +75,9 @@ def test_validity_of_zero_is_refused(tmp_path: Path) -> None:
 # Client certificates.
 
 
-def test_common_name_and_serial_number_are_read(authority: Authority) -> None:
+def test_common_name_is_read(authority: Authority) -> None:
     identity = authority.client("Frøya")
     assert common_name(der(identity)) == "Frøya"
-    assert serial_number(der(identity)) == identity.serial
 
 
 @pytest.mark.parametrize(
@@ -108,18 +107,9 @@ def test_host_names_are_compared_like_in_go(
     assert has_name(der(authority.client("client", names)), wanted) is found
 
 
-@pytest.mark.parametrize("der_form", [True, False])
-def test_revoked_certificates_are_in_the_revocation_list(authority: Authority, der_form: bool) -> None:
-    revoked_client, valid_client = authority.client("revoked"), authority.client("valid")
-    revoked = load_revocation_list(authority.revoke(revoked_client, der=der_form))
-    assert revoked_client.serial in revoked
-    assert valid_client.serial not in revoked
-    assert load_revocation_list(authority.revoke(name="empty.crl", der=der_form)) == frozenset()
-
-
 @pytest.mark.parametrize("text", [b"", b"nonsense", b"-----BEGIN X509 CRL-----\n", b"\x30\x80"])
 def test_invalid_revocation_list_is_refused(tmp_path: Path, text: bytes) -> None:
     path = tmp_path / "list"
     path.write_bytes(text)
     with pytest.raises(BadCertificate, match="is not a revocation list"):
-        load_revocation_list(path)
+        RevocationLists(path)

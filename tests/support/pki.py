@@ -42,18 +42,27 @@ class Identity:
 
 
 class Authority:
-    """Issues certificates and writes them to `directory`. Its own certificate is `ca.pem`."""
+    """Issues certificates and writes them to `directory`. Its own certificate is `ca.pem`.
 
-    def __init__(self, directory: Path, name: str = "test CA") -> None:
+    With a `parent` it is an intermediate authority. `serial` is the serial number of its own certificate.
+    """
+
+    def __init__(
+        self, directory: Path, name: str = "test CA", parent: Authority | None = None, serial: int = 0
+    ) -> None:
         self.directory = directory
         directory.mkdir(parents=True, exist_ok=True)
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
+        issuer = parent or self
         self.certificate = (
-            _builder(self._name, self._name, self._key)
+            _builder(self._name, issuer._name, self._key, serial)
             .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
             .add_extension(_usage(ca=True), critical=True)
-            .sign(self._key, hashes.SHA256())
+            .add_extension(
+                x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer._key.public_key()), critical=False
+            )
+            .sign(issuer._key, hashes.SHA256())
         )
         self.ca = directory / "ca.pem"
         self.ca.write_bytes(_pem(self.certificate))
@@ -127,7 +136,7 @@ class Authority:
         )
         return identity
 
-    def revoke(self, *identities: Identity, name: str = "revoked.crl", der: bool = False) -> Path:
+    def revoke(self, *identities: Identity | Authority, name: str = "revoked.crl", der: bool = False) -> Path:
         """Write a revocation list of these certificates and return its path."""
         now = datetime.datetime.now(datetime.UTC)
         builder = (
@@ -137,7 +146,8 @@ class Authority:
             .next_update(now + HOUR)
         )
         for identity in identities:
-            revoked = x509.RevokedCertificateBuilder().serial_number(identity.serial).revocation_date(now)
+            serial = identity.certificate.serial_number
+            revoked = x509.RevokedCertificateBuilder().serial_number(serial).revocation_date(now)
             builder = builder.add_revoked_certificate(revoked.build())
         encoding = serialization.Encoding.DER if der else serialization.Encoding.PEM
         path = self.directory / name
@@ -155,14 +165,14 @@ class Authority:
         return context
 
 
-def _builder(subject: x509.Name, issuer: x509.Name, key: Key) -> x509.CertificateBuilder:
+def _builder(subject: x509.Name, issuer: x509.Name, key: Key, serial: int = 0) -> x509.CertificateBuilder:
     now = datetime.datetime.now(datetime.UTC)
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
         .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())
+        .serial_number(serial or x509.random_serial_number())
         .not_valid_before(now - HOUR)
         .not_valid_after(now + 24 * HOUR)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)

@@ -4,8 +4,8 @@ Certificates may be replaced on disk while the server runs. So the files are che
 handshake, and all are read again if one has changed. If the new files cannot be used, for example because
 only half of them were replaced, one error is logged and the previous ones stay in use.
 
-OpenSSL verifies client certificates against `--trusted-ca-file`. Revocation by serial number and allowed
-names are checked here after the handshake.
+OpenSSL verifies client certificates against `--trusted-ca-file`. Revocation and allowed names are checked
+after the handshake, by `tls.identity`.
 """
 
 from __future__ import annotations
@@ -15,14 +15,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy.rpc.port.connection import ServedProtocols
-from etcdpy.tls.certificates import BadCertificate, load_revocation_list, make_self_signed, serial_number
-from etcdpy.tls.identity import common_name, has_name
+from etcdpy.tls.certificates import BadCertificate, make_self_signed
+from etcdpy.tls.identity import RevocationLists, common_name, has_name
 from etcdpy.tls.settings import (
     BadTls,
     TlsFiles,
     configure_protocol,
     path_or_none,
-    received_chain,
     require_client_certificates,
 )
 
@@ -51,8 +50,9 @@ class ServerTls:
         self._log = log
         self._files = _files(config)
         self._stamps = self._files.stamps()
-        self._revoked: frozenset[int] = frozenset()
+        crl = path_or_none(config.client_crl_file)
         try:
+            self._revocations = None if crl is None else RevocationLists(crl)
             self._context = self._load()
         except (OSError, BadCertificate) as error:
             raise BadTls(f"cannot open a TLS port: {error}") from error
@@ -69,7 +69,7 @@ class ServerTls:
             self._stamps = stamps
             try:
                 self._context = self._load()
-            except (OSError, BadCertificate) as error:
+            except OSError as error:
                 self._log.error("failed to reload TLS files; the previous ones stay in use", error=str(error))
             else:
                 self._log.info("reloaded TLS files", cert=str(self._files.cert))
@@ -85,24 +85,22 @@ class ServerTls:
         context.load_cert_chain(files.cert, files.key)
         if self.requires_certificates:
             require_client_certificates(context, files.trusted_ca)
-        self._revoked = load_revocation_list(files.crl) if files.crl is not None else frozenset()
         return context
 
     def check_client(self, connection: ssl.SSLObject) -> str | None:
         """Return the common name in the client's certificate, or None if no certificate is required.
 
         Raises:
-            ClientRejected: the certificate is revoked or has none of the allowed names.
+            ClientRejected: the certificate is revoked, cannot be checked, or has none of the allowed names.
         """
         if not self.requires_certificates:
             return None
         certificate = connection.getpeercert(binary_form=True)
         assert certificate is not None, "the handshake requires a certificate"
-        for one in (certificate, *received_chain(connection)):
-            if self._revoked and serial_number(one) in self._revoked:
-                raise ClientRejected(f"tls: certificate serial {serial_number(one):x} has been revoked")
         allowed = self._config.client_cert_allowed_hostname
         try:
+            if self._revocations is not None:
+                self._revocations.check(connection)
             if allowed and not any(has_name(certificate, name) for name in allowed):
                 raise ClientRejected("client certificate authentication failed")
             return common_name(certificate)
@@ -122,6 +120,4 @@ def _files(config: Config) -> TlsFiles:
             cert, key = map(str, make_self_signed(directory, hosts, config.self_signed_cert_validity))
         except (OSError, BadCertificate) as error:
             raise BadTls(f"cannot make a certificate: {error}") from error
-    return TlsFiles(
-        Path(cert), Path(key), path_or_none(config.trusted_ca_file), path_or_none(config.client_crl_file)
-    )
+    return TlsFiles(Path(cert), Path(key), path_or_none(config.trusted_ca_file))
