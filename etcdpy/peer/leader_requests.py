@@ -65,7 +65,9 @@ class LeaderRequests(ABC):
             response.ClearField("header")
             return Result(response, revision=revision)
 
-        data = LeaseInternalRequest(LeaseTimeToLiveRequest=request).SerializeToString()
+        # Without the client's unknown fields, which leaders of etcd 3.5 and 3.6 may refuse.
+        known = pb.LeaseTimeToLiveRequest(ID=request.ID, keys=request.keys)
+        data = LeaseInternalRequest(LeaseTimeToLiveRequest=known).SerializeToString()
         self._send_to_leader(TIME_TO_LIVE, data, parse, done)
 
     def promote(self, member_id: int, token: str, done: Done) -> None:

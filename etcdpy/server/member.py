@@ -217,7 +217,7 @@ class Member:
 
         Args:
             kind: field name in InternalRaftRequest.
-            data: the serialized request. All members decode it when they apply the entry, this one too.
+            data: the request in canonical form. All members decode it from the entry, this one too.
             done: called on the event loop, after this member has applied the entry.
             info: the user, while auth is enabled.
             as_leader: see `propose_as_leader`.

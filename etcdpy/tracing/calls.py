@@ -12,6 +12,7 @@ from opentelemetry.trace import Span, StatusCode
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.rpc.grpc.call import Call
 from etcdpy.rpc.grpc.errors import CALLER_CANCELED, CALLER_DEADLINE, Code, RpcError
+from etcdpy.rpc.grpc.request_decoding import decode_request
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -165,7 +166,7 @@ class KeepAliveCall(TracedCall):
     def receive(self, data: bytes) -> None:
         """Start the span of a renewal."""
         try:
-            request = pb.LeaseKeepAliveRequest.FromString(data)
+            request = decode_request(pb.LeaseKeepAliveRequest, data)
         except DecodeError:
             pass  # the service ends the call
         else:
@@ -196,7 +197,7 @@ class WatchCall(TracedCall):
     def receive(self, data: bytes) -> None:
         """Start or end the span of a watch. The service responds before it returns."""
         try:
-            request = pb.WatchRequest.FromString(data)
+            request = decode_request(pb.WatchRequest, data)
         except DecodeError:
             request = pb.WatchRequest()  # the service ends the call
         if request.HasField("create_request"):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.server.apply.request_checks import is_txn_read_only
 from etcdpy.tracing.calls import text
 
@@ -15,12 +16,12 @@ if TYPE_CHECKING:
 
 
 def _range(data: bytes) -> Attributes:
-    request = pb.RangeRequest.FromString(data)
+    request = decode_request(pb.RangeRequest, data)
     return {**_range_stream(data), "keys_only": request.keys_only}
 
 
 def _range_stream(data: bytes) -> Attributes:
-    request = pb.RangeRequest.FromString(data)
+    request = decode_request(pb.RangeRequest, data)
     return {
         "range_begin": text(request.key),
         "range_end": text(request.range_end),
@@ -31,16 +32,16 @@ def _range_stream(data: bytes) -> Attributes:
 
 
 def _put(data: bytes) -> Attributes:
-    return {"key": text(pb.PutRequest.FromString(data).key)}
+    return {"key": text(decode_request(pb.PutRequest, data).key)}
 
 
 def _delete_range(data: bytes) -> Attributes:
-    request = pb.DeleteRangeRequest.FromString(data)
+    request = decode_request(pb.DeleteRangeRequest, data)
     return {"range_begin": text(request.key), "range_end": text(request.range_end)}
 
 
 def _txn(data: bytes) -> Attributes:
-    request = pb.TxnRequest.FromString(data)
+    request = decode_request(pb.TxnRequest, data)
     kinds = [operation.WhichOneof("request") or "" for operation in request.success]
     operations = [
         getattr(operation, kind)
@@ -68,17 +69,17 @@ def _first_key(
 
 
 def _compact(data: bytes) -> Attributes:
-    request = pb.CompactionRequest.FromString(data)
+    request = decode_request(pb.CompactionRequest, data)
     return {"is_physical": request.physical, "rev": request.revision}
 
 
 def _lease_grant(data: bytes) -> Attributes:
-    request = pb.LeaseGrantRequest.FromString(data)
+    request = decode_request(pb.LeaseGrantRequest, data)
     return {"id": request.ID, "ttl": request.TTL}
 
 
 def _lease_revoke(data: bytes) -> Attributes:
-    return {"id": pb.LeaseRevokeRequest.FromString(data).ID}
+    return {"id": decode_request(pb.LeaseRevokeRequest, data).ID}
 
 
 OPERATIONS: dict[str, tuple[str, Callable[[bytes], Attributes]]] = {

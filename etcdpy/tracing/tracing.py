@@ -9,7 +9,6 @@ from random import Random
 from threading import Thread
 from typing import TYPE_CHECKING, Any
 
-from google.protobuf.message import DecodeError
 from opentelemetry.context import Context
 from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk.resources import OTELResourceDetector, Resource
@@ -22,7 +21,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 from etcdpy.auth import AuthError
 from etcdpy.config.validation import SAMPLING_RATE_MAX
 from etcdpy.proto.rpc_pb2 import LeaseGrantRequest
-from etcdpy.rpc.grpc.errors import to_rpc_error
+from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.rpc.grpc.router import Method, Router
 from etcdpy.rpc.services.internal_calls import InternalCall
 from etcdpy.server.errors import CallerDeadline, RequestTooLarge, Stopped, Timeout, TooManyRequests
@@ -153,7 +152,7 @@ class Tracing:
         name, attributes_of = OPERATIONS[call.path]
         try:
             attributes = attributes_of(data)
-        except DecodeError:
+        except FAULTS:
             return None  # the service raises it again
         return TracedCall(call, start_span(name, attributes))
 

@@ -59,12 +59,11 @@ async def test_range_returns_what_was_put() -> None:
 
 
 @run_async
-async def test_request_bytes_are_proposed_unchanged() -> None:
+async def test_unknown_fields_are_not_proposed() -> None:
     member = FakeMember()
-    # Field 15 is unknown here, but a newer member may support it.
-    data = pb.PutRequest(key=b"a", value=b"1").SerializeToString() + b"\x78\x05"
+    data = pb.PutRequest(key=b"a", value=b"1").SerializeToString()
     async with serving_member(member) as client:
-        await client.call(PUT, data)
+        await client.call(PUT, data + b"\x78\x05")
     assert member.proposals == [("put", data)]
 
 

@@ -10,6 +10,7 @@ from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proxy.grpc.cluster import rpc_error
 from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.services.watch import (
     DUPLICATE_ID,
     GRPC_OVERHEAD_BYTES,
@@ -57,7 +58,7 @@ class ClientWatches:
 
     def _on_message(self, data: bytes) -> None:
         try:
-            request = pb.WatchRequest.FromString(data)
+            request = decode_request(pb.WatchRequest, data)
         except FAULTS as error:
             self._close()
             self.call.fail(to_rpc_error(error, in_stream=True))

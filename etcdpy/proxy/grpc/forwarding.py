@@ -17,6 +17,7 @@ from etcdpy.proxy.grpc.cluster import rpc_error
 from etcdpy.proxy.grpc.read_cache import ReadCache
 from etcdpy.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.router import Kind, Method
 
 if TYPE_CHECKING:
@@ -89,7 +90,7 @@ class Forwarding:
     # Unary calls.
 
     def _forward(self, rpc: rpcs.UnaryRpc[Any, Any], call: Call, data: bytes) -> None:
-        request = rpc.request.FromString(data)
+        request = decode_request(rpc.request, data)
         self.run(call, self._respond(rpc, call, request))
 
     async def _respond(self, rpc: rpcs.UnaryRpc[Any, Any], call: Call, request: Message) -> None:
@@ -114,7 +115,7 @@ class Forwarding:
     # Reads.
 
     def _range(self, call: Call, data: bytes) -> None:
-        request = pb.RangeRequest.FromString(data)
+        request = decode_request(pb.RangeRequest, data)
         if not request.serializable:
             self.run(call, self._respond(rpcs.RANGE, call, request))
             return
@@ -142,7 +143,7 @@ class Forwarding:
     # Streams.
 
     def _forward_stream(self, rpc: rpcs.ServerStreamRpc[Any, Any], call: Call, data: bytes) -> None:
-        request = rpc.request.FromString(data)
+        request = decode_request(rpc.request, data)
         self._namespace.enter(request)
         self.run(call, self._send_stream(rpc, call, request))
 
@@ -178,7 +179,8 @@ class Forwarding:
         while (data := await requests.get()) is not None:
             if requests.qsize() == QUEUED_RENEWALS_MAX // 2:
                 call.resume_reading()
-            request = rpc.request.FromString(data)
+            request = decode_request(rpc.request, data)
+            self._namespace.enter(request)
             response = await caller.call(rpc, request, timeout=TIMEOUT_S, repeatable=True)
             call.send(response.SerializeToString())
         call.finish()

@@ -13,6 +13,7 @@ from etcdpy.proto import election_pb2 as election
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import lock_pb2 as lock
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.rpc.grpc.request_decoding import discard_unknown_fields
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -27,7 +28,7 @@ _NAMES: Final = (lock.LockRequest, election.CampaignRequest, election.LeaderRequ
 
 
 class Namespace:
-    """Changes messages in place. Without a prefix it does nothing."""
+    """Changes messages in place."""
 
     def __init__(self, prefix: bytes) -> None:
         self.prefix = prefix
@@ -41,7 +42,11 @@ class Namespace:
         return self.prefix + key, range_end
 
     def enter(self, request: Message) -> None:
-        """Add the prefix to all keys of a request."""
+        """Add the prefix to all keys of a request, and remove its unknown fields.
+
+        The cluster might read keys from these fields, which would be outside the namespace.
+        """
+        discard_unknown_fields(request)
         if not self.prefix:
             return
         for message in _walk(request):

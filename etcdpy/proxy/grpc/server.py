@@ -21,6 +21,7 @@ from etcdpy.proxy.grpc.probes import (
     read_problem,
 )
 from etcdpy.proxy.grpc.watches import JoinedWatches
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.router import Kind, Method, Router
 from etcdpy.rpc.http.access import HttpAccess
 from etcdpy.rpc.http.debug import pprof_routes
@@ -155,7 +156,7 @@ class Proxy:
         ClientWatches(call, self._cluster, self._watches)
 
     def _list_members(self, registration: Registration, call: Call, data: bytes) -> None:
-        rpcs.MEMBER_LIST.request.FromString(data)  # raises if it is malformed
+        decode_request(rpcs.MEMBER_LIST.request, data)  # raises if it is malformed
         self._forwarding.run(call, registration.list_members(call, self._cluster))
 
     # HTTP.

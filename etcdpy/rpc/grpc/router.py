@@ -19,6 +19,7 @@ from etcdpy.rpc.grpc.call import Call
 from etcdpy.rpc.grpc.call_metrics import UNCOUNTED, CallMetrics
 from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error, unknown_path
 from etcdpy.rpc.grpc.permissions import token_of
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.server.errors import InvalidClientApiVersion, NoLeader, NotCapable, NotSupportedForLearner
 
 if TYPE_CHECKING:
@@ -198,7 +199,7 @@ def _check_learner(method: Method, data: bytes) -> None:
         case OnLearner.ALWAYS:
             return
         case OnLearner.IF_SERIALIZABLE:
-            if RangeRequest.FromString(data).serializable:
+            if decode_request(RangeRequest, data).serializable:
                 return
         case OnLearner.NEVER:
             pass

@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.router import Kind, Method
 from etcdpy.rpc.services.base import Service
-from etcdpy.server.apply.requests import decode_body
+from etcdpy.server.apply.requests import REQUEST_TYPES
 
 if TYPE_CHECKING:
     from etcdpy.rpc.grpc.call import Call
@@ -56,23 +57,25 @@ class Auth(Service):
 
     def authenticate(self, call: Call, data: bytes) -> None:
         """Check a password and respond with a token."""
-        self._member.authenticate(pb.AuthenticateRequest.FromString(data), partial(self.send_result, call))
+        request = decode_request(pb.AuthenticateRequest, data)
+        self._member.authenticate(request, partial(self.send_result, call))
 
     def user_add(self, call: Call, data: bytes) -> None:
         """Add a user, with a password that may be empty, or without one."""
-        request = pb.AuthUserAddRequest.FromString(data)
+        request = decode_request(pb.AuthUserAddRequest, data)
         if request.options.no_password:
-            self.propose(call, "auth_user_add", data)
+            request.password = ""  # it is not used, and must not be written to the log
+            self.propose(call, "auth_user_add", request)
         else:
             self._hash_and_propose(call, "auth_user_add", request)
 
     def user_change_password(self, call: Call, data: bytes) -> None:
         """Change the password of a user. A request without a password may have one hashed by the client."""
-        request = pb.AuthUserChangePasswordRequest.FromString(data)
+        request = decode_request(pb.AuthUserChangePasswordRequest, data)
         if request.password:
             self._hash_and_propose(call, "auth_user_change_password", request)
         else:
-            self.propose(call, "auth_user_change_password", data)
+            self.propose(call, "auth_user_change_password", request)
 
     def _hash_and_propose(
         self, call: Call, field: str, request: pb.AuthUserAddRequest | pb.AuthUserChangePasswordRequest
@@ -84,12 +87,11 @@ class Auth(Service):
             request.password = ""
             request.hashedPassword = password_hash
             try:
-                self.propose(call, field, request.SerializeToString())
+                self.propose(call, field, request)
             except FAULTS as fault:
                 call.fail(to_rpc_error(fault))
 
         self._member.hash_password(request.password, hashed)
 
     def _propose(self, kind: str, call: Call, data: bytes) -> None:
-        decode_body(kind, data)  # raises if it is malformed
-        self.propose(call, kind, data)
+        self.propose(call, kind, decode_request(REQUEST_TYPES[kind], data))

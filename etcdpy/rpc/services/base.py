@@ -9,9 +9,12 @@ from mypy_extensions import mypyc_attr
 
 from etcdpy.rpc.grpc.errors import to_rpc_error
 from etcdpy.rpc.grpc.permissions import auth_info
+from etcdpy.rpc.grpc.request_decoding import encode_canonical
 from etcdpy.rpc.grpc.response_encoding import HeaderEncoder
 
 if TYPE_CHECKING:
+    from google.protobuf.message import Message
+
     from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.member_view import MemberView
     from etcdpy.server.proposals import Done, Response, Result
@@ -33,13 +36,17 @@ class Service:
         """Send a response whose header is unset, with the header in front."""
         call.reply(self.header(revision) + response.SerializeToString())
 
-    def propose(self, call: Call, kind: str, data: bytes, done: Done | None = None) -> None:
+    def propose(self, call: Call, kind: str, request: Message, done: Done | None = None) -> None:
         """Propose a request to the cluster; while auth is enabled, in the name of the caller.
 
         Args:
             kind: the request's field in InternalRaftRequest.
             done: called with the result; by default the result is sent to the caller.
         """
+        self.propose_canonical(call, kind, encode_canonical(request), done)
+
+    def propose_canonical(self, call: Call, kind: str, data: bytes, done: Done | None = None) -> None:
+        """Propose a serialized request. It must be in canonical form (`rpc.grpc.request_decoding`)."""
         member = self._member
         if done is None:
             done = partial(self.send_result, call)

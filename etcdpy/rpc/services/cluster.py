@@ -15,6 +15,7 @@ from etcdpy.proto.rpc_pb2 import (
 )
 from etcdpy.rpc.grpc.errors import to_rpc_error
 from etcdpy.rpc.grpc.permissions import check_admin, token_of, user_info
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.router import Kind, Method
 from etcdpy.rpc.services.base import Service
 from etcdpy.rpc.services.kv import run_read
@@ -40,19 +41,19 @@ class Cluster(Service):
 
     def member_add(self, call: Call, data: bytes) -> None:
         """Add a voter or a learner."""
-        self._change(call, MemberAddRequest.FromString(data))
+        self._change(call, decode_request(MemberAddRequest, data))
 
     def member_remove(self, call: Call, data: bytes) -> None:
         """Remove a member. Its id cannot join again."""
-        self._change(call, MemberRemoveRequest.FromString(data))
+        self._change(call, decode_request(MemberRemoveRequest, data))
 
     def member_update(self, call: Call, data: bytes) -> None:
         """Replace the peer URLs of a member."""
-        self._change(call, MemberUpdateRequest.FromString(data))
+        self._change(call, decode_request(MemberUpdateRequest, data))
 
     def member_promote(self, call: Call, data: bytes) -> None:
         """Turn a learner into a voter."""
-        self._change(call, MemberPromoteRequest.FromString(data))
+        self._change(call, decode_request(MemberPromoteRequest, data))
 
     def member_list(self, call: Call, data: bytes) -> None:
         """List the members."""
@@ -62,7 +63,7 @@ class Cluster(Service):
         def read() -> None:
             self.respond(call, MemberListResponse(members=self._member.member_list()), 0)
 
-        if MemberListRequest.FromString(data).linearizable:
+        if decode_request(MemberListRequest, data).linearizable:
             self._member.confirm_read(partial(run_read, call, read))
         else:
             read()

@@ -23,6 +23,7 @@ from etcdpy.proto.election_pb2 import (
     ResignResponse,
 )
 from etcdpy.rpc.grpc.errors import Code, RpcError
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.router import Kind, Method
 from etcdpy.rpc.services.internal_calls import (
     DeletionWait,
@@ -65,12 +66,12 @@ class Election:
 
     def campaign(self, call: Call, data: bytes) -> None:
         """Respond when the caller is the leader."""
-        request = CampaignRequest.FromString(data)
+        request = decode_request(CampaignRequest, data)
         self._client.with_lease(call, request.lease, _CampaignCall(self._client, call, request).start)
 
     def proclaim(self, call: Call, data: bytes) -> None:
         """Replace the value that the leader publishes."""
-        request = ProclaimRequest.FromString(data)
+        request = decode_request(ProclaimRequest, data)
         _check_leader(request)
 
         def proclaimed(header: pb.ResponseHeader) -> None:
@@ -84,7 +85,7 @@ class Election:
 
     def resign(self, call: Call, data: bytes) -> None:
         """Delete the key of a leader or a waiting candidate."""
-        request = ResignRequest.FromString(data)
+        request = decode_request(ResignRequest, data)
         _check_leader(request)
 
         def resigned(response: pb.TxnResponse) -> None:
@@ -102,12 +103,12 @@ class Election:
             else:
                 call.fail(RpcError(Code.UNKNOWN, NO_LEADER))
 
-        prefix = key_prefix(LeaderRequest.FromString(data).name)
+        prefix = key_prefix(decode_request(LeaderRequest, data).name)
         self._client.range(call, prefix_range(prefix, pb.RangeRequest.ASCEND), found)
 
     def observe(self, call: Call, data: bytes) -> None:
         """Send the current leader, and then each new leader and proclamation."""
-        prefix = key_prefix(LeaderRequest.FromString(data).name)
+        prefix = key_prefix(decode_request(LeaderRequest, data).name)
         _ObserveCall(self._client, call, prefix).start()
 
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.proto.health_pb2 import HealthCheckRequest, HealthCheckResponse, HealthListResponse
 from etcdpy.rpc.grpc.errors import Code, RpcError
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.router import Kind, Method
 
 if TYPE_CHECKING:
@@ -41,7 +42,7 @@ class Health:
 
     def check(self, call: Call, data: bytes) -> None:
         """Respond with the current status."""
-        if HealthCheckRequest.FromString(data).service:
+        if decode_request(HealthCheckRequest, data).service:
             raise RpcError(Code.NOT_FOUND, "unknown service")
         call.reply(self._response())
 
@@ -55,7 +56,7 @@ class Health:
         The stream of an unknown service stays open, because the protocol allows the service to be added
         later.
         """
-        if HealthCheckRequest.FromString(data).service:
+        if decode_request(HealthCheckRequest, data).service:
             unknown = HealthCheckResponse(status=HealthCheckResponse.SERVICE_UNKNOWN)
             call.send(unknown.SerializeToString())
             return

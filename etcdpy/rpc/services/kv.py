@@ -5,12 +5,11 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from google.protobuf.message import DecodeError
-
 from etcdpy.mvcc import MvccError, RangeTooLarge
-from etcdpy.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
+from etcdpy.proto.rpc_pb2 import CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from etcdpy.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
 from etcdpy.rpc.grpc.permissions import check_admin, check_read, check_txn_read
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.response_encoding import (
     LIST_BYTES_MIN,
     EncodedList,
@@ -31,7 +30,7 @@ from etcdpy.rpc.services.paged_reads import (
     send_txn_response,
 )
 from etcdpy.rpc.services.range_compare_txn import RangeCompareTxn
-from etcdpy.server.apply.fast_requests import COMPARES_MAX, SimpleTxn
+from etcdpy.server.apply.fast_requests import COMPARES_MAX, fast_decode_put, fast_decode_txn
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.ranges import has_filters, is_key_order, read_range
 from etcdpy.server.apply.request_checks import (
@@ -42,9 +41,8 @@ from etcdpy.server.apply.request_checks import (
     is_txn_read_only,
     is_txn_serializable,
 )
-from etcdpy.server.apply.requests import decode_body
 from etcdpy.server.apply.txn import read_txn
-from etcdpy.server.errors import NoSpace, TxnTooDeep
+from etcdpy.server.errors import NoSpace
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,6 +50,7 @@ if TYPE_CHECKING:
     from etcdpy.mvcc.range_cache import CacheKey
     from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.member_view import MemberView
+    from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.proposals import Result
 
 # The most keys and bytes that a response may hold in memory (0: no limit), by `call.supports_long_reply`:
@@ -79,25 +78,27 @@ class KV(Service):
 
     def put(self, call: Call, data: bytes) -> None:
         """Write a key."""
-        request = decode_body("put", data)
-        if not self._member.has_space(request):
-            raise NoSpace
-        if isinstance(request, PutRequest):
-            check_put(request)
-        self.propose(call, "put", data)
+        simple = fast_decode_put(data)
+        if simple is not None:
+            self._check_space(simple)
+            self.propose_canonical(call, "put", data)
+            return
+        request = decode_request(PutRequest, data)
+        self._check_space(request)
+        check_put(request)
+        self.propose(call, "put", request)
 
     def delete_range(self, call: Call, data: bytes) -> None:
         """Delete a key or a range of keys."""
-        request = DeleteRangeRequest.FromString(data)
+        request = decode_request(DeleteRangeRequest, data)
         check_delete(request)
-        self.propose(call, "delete_range", data)
+        self.propose(call, "delete_range", request)
 
     def compact(self, call: Call, data: bytes) -> None:
         """Discard revisions older than the given one."""
         if self._member.state.auth.is_enabled:
             check_admin(self._member, call)
-        decode_body("compaction", data)  # raises if it is malformed
-        self.propose(call, "compaction", data)
+        self.propose(call, "compaction", decode_request(CompactionRequest, data))
 
     def range(self, call: Call, data: bytes) -> None:
         """Read a key or a range of keys."""
@@ -110,7 +111,7 @@ class KV(Service):
             else:
                 self._member.confirm_read(range_call.on_confirmed)
             return
-        request = RangeRequest.FromString(data)
+        request = decode_request(RangeRequest, data)
         check_range(request)
         range_call = RangeCall(self, self._member, call, request.key, request)
         if request.serializable:
@@ -161,7 +162,7 @@ class KV(Service):
 
     def range_stream(self, call: Call, data: bytes) -> None:
         """Read a range of keys and send it in several messages."""
-        request = RangeRequest.FromString(data)
+        request = decode_request(RangeRequest, data)
         check_range(request)
         if request.sort_order and not is_key_order(request):
             raise RpcError(Code.UNIMPLEMENTED, "RangeStream does not support custom sort orders")
@@ -181,20 +182,23 @@ class KV(Service):
     def txn(self, call: Call, data: bytes) -> None:
         """Run a transaction. A read-only one is not written to the log."""
         member = self._member
-        request = _decode_txn(data)
-        if not member.has_space(request):
-            raise NoSpace
-        if isinstance(request, SimpleTxn):
-            if member.config.max_txn_ops >= COMPARES_MAX:
-                self.propose(call, "txn", data)
-                return
-            request = request.to_message()
+        simple = fast_decode_txn(data)
+        if simple is not None and member.config.max_txn_ops >= COMPARES_MAX:
+            self._check_space(simple)
+            self.propose_canonical(call, "txn", data)
+            return
+        request = decode_request(TxnRequest, data)
+        self._check_space(request)
         check_txn(request, member.config.max_txn_ops)
         if is_txn_read_only(request):
             read = partial(self._read_txn, call, request)
             self._run_read(call, read, is_serializable=is_txn_serializable(request))
         else:
-            self.propose(call, "txn", data, partial(self._send_txn_result, call))
+            self.propose(call, "txn", request, partial(self._send_txn_result, call))
+
+    def _check_space(self, request: SizedRequest) -> None:
+        if not self._member.has_space(request):
+            raise NoSpace
 
     def _read_txn(self, call: Call, request: TxnRequest) -> None:
         """Respond to a read-only Txn and record its duration."""
@@ -293,16 +297,6 @@ class RangeCall:
         """Record a request that failed before anything was read."""
         member = self._member
         member.metrics.requests.observe("range", member.clock() - self._arrived, success=False)
-
-
-def _decode_txn(data: bytes) -> TxnRequest | SimpleTxn:
-    try:
-        return decode_body("txn", data)  # type: ignore[no-any-return]
-    except DecodeError as error:
-        # Protobuf's nesting limit is just above ours. Only its text distinguishes it from malformed bytes.
-        if "Depth" in str(error):
-            raise TxnTooDeep from error
-        raise
 
 
 def _range_cache_key(request: RangeRequest) -> CacheKey | None:

@@ -15,15 +15,16 @@ from etcdpy.proto.rpc_pb2 import (
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
     LeaseLeasesResponse,
+    LeaseRevokeRequest,
     LeaseStatus,
     LeaseTimeToLiveRequest,
 )
 from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.rpc.grpc.permissions import check_lease, check_lease_keys, user_info
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.response_encoding import encode_renewal
 from etcdpy.rpc.grpc.router import Kind, Method
 from etcdpy.rpc.services.base import Service
-from etcdpy.server.apply.requests import decode_body
 from etcdpy.server.errors import NoSpace
 from etcdpy.server.proposals import Result
 
@@ -57,23 +58,22 @@ class Lease(Service):
 
     def grant(self, call: Call, data: bytes) -> None:
         """Create a lease. If the client leaves the id 0, this member chooses one."""
-        request = LeaseGrantRequest.FromString(data)
+        request = decode_request(LeaseGrantRequest, data)
         member = self._member
         if not member.has_space(request):
             raise NoSpace
         while request.ID == 0:
             request.ID = member.request_ids.next_lease_id()
-            data = request.SerializeToString()
         if member.state.auth.is_enabled:
             user_info(member, call)
-        self.propose(call, "lease_grant", data)
+        self.propose(call, "lease_grant", request)
 
     def revoke(self, call: Call, data: bytes) -> None:
         """Revoke a lease and delete its keys."""
-        decode_body("lease_revoke", data)  # raises if it is malformed
+        request = decode_request(LeaseRevokeRequest, data)
         if self._member.state.auth.is_enabled:
             user_info(self._member, call)
-        self.propose(call, "lease_revoke", data)
+        self.propose(call, "lease_revoke", request)
 
     def keep_alive(self, call: Call, data: bytes) -> None:
         """Renew a lease for each message of the stream."""
@@ -81,7 +81,7 @@ class Lease(Service):
 
     def time_to_live(self, call: Call, data: bytes) -> None:
         """Respond with the remaining time of a lease and, if requested, its keys."""
-        request = LeaseTimeToLiveRequest.FromString(data)
+        request = decode_request(LeaseTimeToLiveRequest, data)
         member = self._member
         done = partial(self.send_result, call)
         if member.state.auth.is_enabled:
@@ -130,7 +130,7 @@ class _KeepAliveStream:
     def _on_message(self, data: bytes) -> None:
         call = self._call
         try:
-            lease_id = LeaseKeepAliveRequest.FromString(data).ID
+            lease_id = decode_request(LeaseKeepAliveRequest, data).ID
         except FAULTS as error:
             call.fail(to_rpc_error(error, in_stream=True))
             return

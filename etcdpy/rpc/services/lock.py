@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lock_pb2 import LockRequest, LockResponse, UnlockRequest, UnlockResponse
 from etcdpy.rpc.grpc.errors import Code, RpcError
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.router import Kind, Method
 from etcdpy.rpc.services.internal_calls import (
     DeletionWait,
@@ -44,7 +45,7 @@ class Lock:
 
     def lock(self, call: Call, data: bytes) -> None:
         """Respond when the caller holds the lock."""
-        request = LockRequest.FromString(data)
+        request = decode_request(LockRequest, data)
         self._client.with_lease(call, request.lease, _Acquisition(self._client, call, request).start)
 
     def unlock(self, call: Call, data: bytes) -> None:
@@ -53,7 +54,7 @@ class Lock:
         def deleted(response: pb.DeleteRangeResponse) -> None:
             call.reply(UnlockResponse(header=response.header).SerializeToString())
 
-        self._client.delete(call, UnlockRequest.FromString(data).key, deleted)
+        self._client.delete(call, decode_request(UnlockRequest, data).key, deleted)
 
 
 class _Acquisition:

@@ -20,6 +20,7 @@ from etcdpy.proto.rpc_pb2 import (
 )
 from etcdpy.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.rpc.grpc.permissions import check_admin, user_info
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.router import Kind, Method, OnLearner
 from etcdpy.rpc.services.base import Service
 from etcdpy.server.errors import Stopped, UnknownMethod
@@ -61,7 +62,7 @@ class Maintenance(Service):
 
     def alarm(self, call: Call, data: bytes) -> None:
         """List, raise or clear alarms."""
-        request = AlarmRequest.FromString(data)
+        request = decode_request(AlarmRequest, data)
         if request.action == AlarmRequest.GET:
             self._check_user(call)
         else:
@@ -70,7 +71,7 @@ class Maintenance(Service):
             raise UnknownMethod
         if request.action == AlarmRequest.ACTIVATE and request.alarm not in AlarmType.values():
             raise RpcError(Code.INVALID_ARGUMENT, UNKNOWN_ALARM)  # would crash the Go members of the cluster
-        self.propose(call, "alarm", data)
+        self.propose(call, "alarm", request)
 
     def status(self, call: Call, data: bytes) -> None:
         """Respond with the status of this member."""
@@ -122,11 +123,11 @@ class Maintenance(Service):
             )
             self.respond(call, response, store.revision)
 
-        self._member.hash_kv(HashKVRequest.FromString(data).revision, done)
+        self._member.hash_kv(decode_request(HashKVRequest, data).revision, done)
 
     def snapshot(self, call: Call, data: bytes) -> None:
         """Send the backend as a database file."""
-        SnapshotRequest.FromString(data)  # it has no fields, but must be well-formed
+        decode_request(SnapshotRequest, data)  # it has no fields, but must be well-formed
         self._check_admin(call)
 
         def opened(source: SnapshotSource | None, error: Exception | None) -> None:
@@ -142,13 +143,13 @@ class Maintenance(Service):
     def move_leader(self, call: Call, data: bytes) -> None:
         """Transfer leadership to another member."""
         self._check_admin(call)
-        target = MoveLeaderRequest.FromString(data).targetID
+        target = decode_request(MoveLeaderRequest, data).targetID
         self._member.move_leader(target, partial(self.send_result_without_header, call))
 
     def downgrade(self, call: Call, data: bytes) -> None:
         """Validate, enable or cancel a downgrade of the cluster to an older release."""
         self._check_admin(call)
-        request = DowngradeRequest.FromString(data)
+        request = decode_request(DowngradeRequest, data)
         if not DowngradeRequest.VALIDATE <= request.action <= DowngradeRequest.CANCEL:
             raise UnknownMethod
         self._member.downgrade(request, partial(self.send_result, call))

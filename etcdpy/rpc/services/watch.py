@@ -17,6 +17,7 @@ from etcdpy.mvcc.watch import EmptyWatchRange
 from etcdpy.proto.rpc_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
 from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.rpc.grpc.permissions import auth_info
+from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.router import Kind, Method
 from etcdpy.rpc.services.base import Service
 from etcdpy.wire.protobuf import encode_varint
@@ -94,7 +95,7 @@ class WatchStream:
 
     def _on_message(self, data: bytes) -> None:
         try:
-            request = WatchRequest.FromString(data)
+            request = decode_request(WatchRequest, data)
         except FAULTS as error:
             self._close()
             self._call.fail(to_rpc_error(error, in_stream=True))

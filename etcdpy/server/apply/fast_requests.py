@@ -10,8 +10,9 @@ The decoders return None for all other requests, malformed ones included. The ge
 the same results, is the message's own decoder, then `request_checks`, then `server.apply.txn`;
 `tests/server/test_fast_requests.py` compares the two with generated requests.
 
-Every encoder writes fields in ascending order and each of them once. Requests that do otherwise are left to
-the general path.
+They accept only the canonical form (`rpc.grpc.request_decoding`), so the bytes of a client that they accept
+may be copied into the log. Usual encoders write that form: fields in ascending order, varints as short as
+possible, and no field that is zero or empty, except for the members of a oneof.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from etcdpy.server.apply.compares import (
     TARGET_VERSION,
     comparison_holds,
 )
-from etcdpy.wire.protobuf import decode_varint, encode_varint, field_bounds
+from etcdpy.wire.protobuf import decode_varint, encode_varint
 
 if TYPE_CHECKING:
     from etcdpy.lease import Lessor
@@ -140,7 +141,8 @@ def fast_decode_put(data: bytes) -> SimplePut | None:
             position += 2
             if number > 127:
                 number, position = decode_varint(data, position - 1)
-            if tag <= last_tag:
+            # A varint that ends with a zero byte is zero, or longer than necessary.
+            if tag <= last_tag or not data[position - 1]:
                 return None
             last_tag = tag
             if tag == _VARINT_3:
@@ -170,10 +172,10 @@ def fast_decode_txn(data: bytes) -> SimpleTxn | None:
     try:
         while position < end:
             tag = data[position]
-            start, position = field_bounds(data, position + 1, end)
-            if tag == _BYTES_1 and len(compares) < COMPARES_MAX:
+            start, position = _shortest_bounds(data, position + 1, end)
+            if tag == _BYTES_1 and len(compares) < COMPARES_MAX and success is None and failure is None:
                 compares.append(_decode_compare(data, start, position))
-            elif tag == _BYTES_2 and success is None:
+            elif tag == _BYTES_2 and success is None and failure is None:
                 success = _decode_operation(data, start, position)
             elif tag == _BYTES_3 and failure is None:
                 failure = _decode_operation(data, start, position)
@@ -191,7 +193,7 @@ def _decode_operation(data: bytes, start: int, end: int) -> SimplePut | bytes:
     if start == end:
         raise _NotSimple
     tag = data[start]
-    start, request_end = field_bounds(data, start + 1, end)
+    start, request_end = _shortest_bounds(data, start + 1, end)
     if request_end != end or start == end:
         raise _NotSimple
     if tag == _BYTES_2:
@@ -199,7 +201,7 @@ def _decode_operation(data: bytes, start: int, end: int) -> SimplePut | bytes:
         if put is None:
             raise _NotSimple
         return put
-    key_start, key_end = field_bounds(data, start + 1, end)
+    key_start, key_end = _shortest_bounds(data, start + 1, end)
     if tag != _BYTES_1 or data[start] != _BYTES_1 or key_start == key_end or key_end != end:
         raise _NotSimple
     return data[key_start:end]
@@ -208,24 +210,40 @@ def _decode_operation(data: bytes, start: int, end: int) -> SimplePut | bytes:
 def _decode_compare(data: bytes, start: int, end: int) -> SimpleCompare:
     """Decode a Compare of one key. Encoders leave out a result and a target of 0."""
     position, result, target = start, 0, 0
-    if position < end and data[position] == _VARINT_1:
-        result, position = decode_varint(data, position + 1)
-    if position < end and data[position] == _VARINT_2:
-        target, position = decode_varint(data, position + 1)
+    if position < end and data[position] == _VARINT_1 and 0 < data[position + 1] <= _RESULT_MAX:
+        result, position = data[position + 1], position + 2
+    if position < end and data[position] == _VARINT_2 and 0 < data[position + 1] <= TARGET_LEASE:
+        target, position = data[position + 1], position + 2
     if position >= end or data[position] != _BYTES_3:
         raise _NotSimple
-    if not (0 <= result <= _RESULT_MAX and 0 <= target <= TARGET_LEASE):
-        raise _NotSimple
-    key_start, key_end = field_bounds(data, position + 1, end)
+    key_start, key_end = _shortest_bounds(data, position + 1, end)
     position, number, value = key_end, 0, b""
     if position < end and data[position] == _COMPARE_VALUE and target == TARGET_VALUE:
-        value_start, position = field_bounds(data, position + 1, end)
+        value_start, position = _shortest_bounds(data, position + 1, end)
         value = data[value_start:position]
     elif position < end and _COMPARE_NUMBERS.get(data[position], -1) == target:
-        number, position = decode_varint(data, position + 1)
+        number, position = _decode_shortest(data, position + 1)
     if position != end or key_start == key_end:
         raise _NotSimple
     return SimpleCompare(data[key_start:key_end], target, result, number, value)
+
+
+def _shortest_bounds(data: bytes, offset: int, end: int) -> tuple[int, int]:
+    """Return start and end of a field's content. Its length is encoded at `offset`."""
+    size, start = _decode_shortest(data, offset)
+    if not 0 <= size <= end - start:
+        raise _NotSimple
+    return start, start + size
+
+
+def _decode_shortest(data: bytes, offset: int) -> tuple[int, int]:
+    """Return the int64 at `offset` and the offset after it. Its varint must be as short as possible."""
+    if data[offset] < 128:
+        return data[offset], offset + 1
+    number, offset = decode_varint(data, offset)
+    if not data[offset - 1]:
+        raise _NotSimple
+    return number, offset
 
 
 def fast_apply_put(txn: WriteTxn, lessor: Lessor, put: SimplePut) -> EncodedResponse:

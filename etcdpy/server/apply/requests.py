@@ -1,11 +1,11 @@
 """Encodes and decodes `InternalRaftRequest`, the data of a normal log entry.
 
-A client's request arrives serialized and is one field of the internal request, so it is wrapped instead of
-being encoded again. Fields are in ascending order, as etcd's encoders write them: requests with a number
-below 100 stand before the header (100), the others after it.
+A request arrives serialized in canonical form (`rpc.grpc.request_decoding`) and is one field of the internal
+request, so it is only wrapped. Fields are in ascending order, as etcd's encoders write them: requests with a
+number below 100 stand before the header (100), the others after it.
 
 Every member, also the one that proposed the request, applies what `decode_entry` returns for the bytes of the
-entry. So all members apply the same.
+entry. So all members apply the same. Entries of etcd and of earlier releases may have any other form.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _FIELDS: Final = {
     for field in InternalRaftRequest.DESCRIPTOR.fields
     if field.name not in ("header", "ID")
 }
-_TYPES: Final[dict[str, type[Message]]] = {
+REQUEST_TYPES: Final[dict[str, type[Message]]] = {
     kind: type(getattr(InternalRaftRequest(), kind)) for kind in _FIELDS
 }
 _HEADER_FIELD: Final = 100
@@ -62,7 +62,7 @@ def encode_request(
         low_bits = bytes((request_id & 0x7F | 0x80, request_id >> 7 & 0x7F | 0x80))
         header = b"\x08" + low_bits + _encode_high_bits(request_id >> 14)
     else:
-        header = b"\x08" + encode_varint(request_id)
+        header = b"\x08" + encode_varint(request_id) if request_id else b""
     if username:
         name = encode_name(username)
         header = b"%b\x12%b%b" % (header, encode_varint(len(name)), name)
@@ -87,7 +87,7 @@ def decode_entry(data: bytes) -> tuple[str, Any, AuthInfo] | None:
     try:
         return kind, decode_body(kind, body), info
     except DecodeError:
-        return kind, decode_lenient(_TYPES[kind], body), info
+        return kind, decode_lenient(REQUEST_TYPES[kind], body), info
 
 
 def decode_body(kind: str, data: bytes) -> Any:
@@ -97,7 +97,7 @@ def decode_body(kind: str, data: bytes) -> Any:
         DecodeError: protobuf refuses the bytes.
     """
     simple = fast_decode_put(data) if kind == "put" else fast_decode_txn(data) if kind == "txn" else None
-    return simple or _TYPES[kind].FromString(data)
+    return simple or REQUEST_TYPES[kind].FromString(data)
 
 
 def kind_of(data: bytes) -> str:
