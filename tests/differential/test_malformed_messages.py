@@ -29,4 +29,5 @@ def status_of(endpoint: str, path: str) -> tuple[grpc.StatusCode, str]:
         call = channel.stream_stream(path)(iter([MALFORMED]), timeout=SECONDS_MAX)
         with pytest.raises(grpc.RpcError):
             next(call)
-        return call.code(), call.details()
+        # Go's protobuf writes either kind of space, depending on a hash of the program's file.
+        return call.code(), call.details().replace("\u00a0", " ")
