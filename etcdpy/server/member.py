@@ -143,8 +143,7 @@ class Member:
         # Proposals that raft has not taken yet. Those for the leader only come with the term of this leader.
         self._inbox: list[bytes] = []
         self._leader_inbox: list[tuple[int, bytes]] = []
-        self._conf_inbox: list[ConfChange] = []
-        self._pending_conf_changes: dict[int, Done] = {}
+        self._conf_inbox: dict[bytes, ConfChange] = {}
         self._transfers: list[tuple[int, float, Callable[[Exception | None], None]]] = []
         self._alarm_callbacks: list[Callable[[], None]] = []
         self._is_raising_alarm = False
@@ -290,13 +289,17 @@ class Member:
         self.on_work()
 
     def propose_conf_change(self, change: ConfChange, done: Done) -> None:
-        """Propose a configuration change. `done` is called when it has been applied or refused."""
+        """Propose a configuration change. `done` is called when it is applied or refused, or has timed out.
+
+        A leader silently drops a change while an earlier one is not applied. The later one then times out.
+        """
         if self.is_stopped:
             done(Result(error=Stopped()))
             return
         change = replace(change, id=self.request_ids.next())
-        self._pending_conf_changes[change.id] = done
-        self._conf_inbox.append(change)
+        encoded = raft_codec.encode_conf_change(change)
+        self._pending.add(PendingProposal(encoded, done, self.clock()))
+        self._conf_inbox[encoded] = change
         self.on_work()
 
     def raise_no_space(self, done: Callable[[], None] | None = None) -> None:
@@ -416,24 +419,34 @@ class Member:
         self._transfers = unfinished
 
     def _timeout_error(self, proposal: PendingProposal) -> Exception:
-        """Return the error that etcd reports for a proposal that has timed out."""
+        """Withdraw a proposal that has timed out, and return the error that etcd reports for it."""
         self.metrics.proposals_failed += 1
         started_at = proposal.started_at
-        is_proposed = proposal.data not in self._inbox
+        is_proposed = not self._withdraw(proposal.data)
         kind = kind_of(proposal.data)
         if kind:
             # In etcd, only a request that raft has not taken counts as failed here.
             self.metrics.requests.observe(kind, self.clock() - started_at, success=is_proposed)
         if not is_proposed:
-            for data in repeat_login(proposal.data):
-                if data in self._inbox:
-                    self._inbox.remove(data)
             return CallerDeadline()
         found_at = self.leader_found_at
         election_s = 2 * self.config.election_timeout_ms / 1000
         if found_at is not None and found_at - election_s <= started_at <= found_at:
             return TimeoutDueToLeaderFail()
         return TimeoutDueToConnectionLost() if self._was_disconnected(started_at) else Timeout()
+
+    def _withdraw(self, data: bytes) -> bool:
+        """Remove a proposal that raft has not taken yet. Return whether there was one."""
+        if data in self._inbox:
+            for copy in repeat_login(data):
+                if copy in self._inbox:
+                    self._inbox.remove(copy)
+            return True
+        for position, (_, waiting) in enumerate(self._leader_inbox):
+            if waiting == data:
+                del self._leader_inbox[position]
+                return True
+        return self._conf_inbox.pop(data, None) is not None
 
     def _was_disconnected(self, since: float) -> bool:
         """Return whether a connection that a proposal needs has been down at some time since then.
@@ -469,9 +482,9 @@ class Member:
                 pass  # leadership is changing; the next leader will take them
         if self._conf_inbox and self._can_propose():
             try:
-                while self._conf_inbox:
-                    node.propose_conf_change(self._conf_inbox[0])
-                    del self._conf_inbox[0]
+                for encoded, change in list(self._conf_inbox.items()):
+                    node.propose_conf_change(change)
+                    del self._conf_inbox[encoded]
             except ProposalDropped:
                 pass
         if self._reads.arrived:
@@ -582,7 +595,7 @@ class Member:
 
     def _apply_conf_change(self, entry: Entry, is_covered: bool) -> None:
         change = raft_codec.decode_conf_change(entry.data)
-        done = self._pending_conf_changes.pop(change.id, None)
+        proposal = self._pending.take(entry.data)
         error: Exception | None = None
         if is_covered:
             # Raft has started with the configuration after all covered changes. Node id 0 changes nothing.
@@ -600,8 +613,8 @@ class Member:
         if change.node_id == self.member_id and change.type is ConfChangeType.REMOVE_NODE:
             member_log.removed(self.log)
             self.background.call_later(REMOVED_STOP_DELAY_S, lambda: self.on_failure(PermanentlyRemoved()))
-        if done is not None:
-            done(Result(error=error))
+        if proposal is not None:
+            proposal.done(Result(error=error))
 
     def _refresh_configuration(self) -> None:
         self._is_alone = self.node.is_alone
@@ -683,10 +696,8 @@ class Member:
         self.is_stopped = True
         self._inbox.clear()
         self._leader_inbox.clear()
+        self._conf_inbox.clear()
         self._pending.fail_all(Stopped())
-        conf_changes, self._pending_conf_changes = self._pending_conf_changes, {}
-        for done in conf_changes.values():
-            done(Result(error=Stopped()))
         transfers, self._transfers = self._transfers, []
         for _, _, transferred in transfers:
             transferred(Stopped())
