@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from etcdpy import bolt
 from etcdpy.backend import ETCD_BUCKETS, NAMES, Bucket
 from etcdpy.mvcc.records import encode_key_value, encode_revision
-from tests.support.programs import wheel_program
+from tests.support.programs import reference_program
 from tests.support.server import Server
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ def restore_snapshot(kind: Kind, snapshot: Path, directory: Path) -> Server:
     server = Server(kind, directory, FLAGS, ready_seconds_max=READY_SECONDS_MAX)
     peer = f"http://127.0.0.1:{server.peer_port}"
     tool = (
-        [wheel_program("etcdutl")]
+        [reference_program("etcdutl")]
         if kind.name == "etcd"
         else [str(Path(sys.executable).parent / "etcdpyutl")]
     )

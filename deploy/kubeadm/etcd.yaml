@@ -21,7 +21,7 @@ spec:
       type: RuntimeDefault
   containers:
   - name: etcd
-    image: registry.example.com/etcdpy/etcd:3.7.4
+    image: registry.example.com/etcdpy/etcd:3.7.5
     imagePullPolicy: IfNotPresent
     command:
     - etcd

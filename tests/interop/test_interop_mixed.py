@@ -60,6 +60,7 @@ def check_no_alarm(cluster: MixedCluster) -> None:
     "releases",
     [
         mix("3.7 3.5.1 ours"),
+        mix("3.6 3.5 ours"),
         mix("3.7 3.7 ours", slow=True),
         mix("3.6 ours ours", slow=True),
         mix("3.5.1 3.5.1 ours", slow=True),
@@ -146,9 +147,11 @@ def test_leases_are_renewed_at_every_member_under_every_leader(tmp_path: Path, r
     [
         mix("3.7", OURS),
         mix("3.6 3.6 3.6", OURS, slow=True),
+        mix("3.5 3.5 3.5", OURS, slow=True),
         mix("3.5.1 3.5.1 3.5.1", OURS, slow=True),
         mix("ours ours", "3.7"),
         mix("ours ours 3.6", "3.6", slow=True),
+        mix("ours ours 3.5", "3.5", slow=True),
         mix("ours ours 3.5.1", "3.5.1", slow=True),
         mix("ours ours 3.5.1", "3.7", slow=True),
     ],

@@ -70,6 +70,7 @@ def test_data_of_a_newer_release_is_imported(candidate: Kind, tmp_path: Path) ->
     ("releases", "leaders"),
     [
         mix("3.5.1 ours ours", "012"),
+        mix("3.5 ours ours", "012"),
         mix("3.7 ours ours", "012"),
         mix("3.6 ours ours", "012", slow=True),
         mix("3.7 3.6 ours", "012", slow=True),

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.networks import needs_namespaces
-from tests.support.programs import wheel_program
+from tests.support.programs import old_program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -268,7 +268,7 @@ def test_fixtures_can_run_etcd(pytester: pytest.Pytester) -> None:
                 assert etcd_cluster.leader() is not lost
         """
     )
-    run_pytest(pytester, f"--etcd-command={wheel_program('etcd')}").assert_outcomes(passed=2)
+    run_pytest(pytester, f"--etcd-command={old_program('etcd')}").assert_outcomes(passed=2)
 
 
 @pytest.mark.cluster

@@ -1,7 +1,7 @@
 """Test parameters for mixed clusters, whose members run different releases of etcd or etcdpy.
 
-A text such as `"3.7 3.5.1 ours"` names the releases of the members; `ours` is etcdpy. Tests with releases
-that are built with Go are skipped if Go is missing.
+A text such as `"3.7 3.5 3.5.1 ours"` names the releases of the members: `3.5` is the newest 3.5, `3.5.1` an
+old one, and `ours` is etcdpy.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from .programs import built_kind, candidate_kind, old_kind
+from .programs import built_kind, candidate_kind
 from .quorum import eventually
 
 if TYPE_CHECKING:
@@ -42,7 +42,10 @@ def with_corruption_checks(kinds: Iterable[Kind]) -> list[Kind]:
     """Return the same programs with flags that compare the members' data at the start and every second."""
     old = ("--experimental-initial-corrupt-check=true", "--experimental-corrupt-check-time=1s")
     new = ("--feature-gates=InitialCorruptCheck=true", "--corrupt-check-time=1s")
-    return [replace(kind, command=(*kind.command, *(old if kind == old_kind() else new))) for kind in kinds]
+    return [
+        replace(kind, command=(*kind.command, *(old if kind.name.startswith("etcd-3.5.") else new)))
+        for kind in kinds
+    ]
 
 
 def lowest_version(text: str) -> str:
@@ -63,4 +66,4 @@ def wait_for_version(cluster: MixedCluster, releases: str) -> None:
 def _kind(release: str) -> Kind:
     if release == OURS:
         return candidate_kind("etcdpy")
-    return old_kind() if release == OLD else built_kind(release)
+    return built_kind(release)

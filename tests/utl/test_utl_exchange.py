@@ -13,7 +13,7 @@ from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.utl.data_directory import resolve_layout
 from etcdpy.utl.stopped_member import read_member
 from tests.support.client import Client
-from tests.support.programs import built_kind, old_kind, system_etcd_kind
+from tests.support.programs import built_kind, system_etcd_kind
 from tests.support.server import Server
 
 from .conftest import (
@@ -168,14 +168,12 @@ def test_etcd_starts_on_exported_member(
     assert (written.member_id, written.cluster_id) == (etcdpy_server.member_id, etcdpy_server.cluster_id)
 
 
-@pytest.mark.parametrize("release", ["3.5", "3.6"])
+@pytest.mark.parametrize("release", ["3.5.1", "3.5", "3.6"])
 def test_older_etcd_starts_on_exported_member(
     etcdpy_server: StoppedServer, utl: Utl, tmp_path: Path, release: str
 ) -> None:
-    server = server_at_same_address(
-        etcdpy_server, old_kind() if release == "3.5" else built_kind(release), tmp_path
-    )
-    target = (f"--data-dir={server.data_directory}", f"--target-version={release}")
+    server = server_at_same_address(etcdpy_server, built_kind(release), tmp_path)
+    target = (f"--data-dir={server.data_directory}", f"--target-version={release[:3]}")
     utl.run_ok("export", f"--from={etcdpy_server.server.data_directory}", *target)
     check_server_works(server, etcdpy_server.read_content)
 
