@@ -10,12 +10,12 @@ removed with their servers.
 from __future__ import annotations
 
 import contextlib
-import socket
 import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from etcdpy.testing.cluster import Cluster, ClusterMember, MemberFailed, NoLeaderFound
+from etcdpy.testing.ports import free_ports, keep_reserved
 from etcdpy.testing.starter import Starter, can_fork
 
 if TYPE_CHECKING:
@@ -145,7 +145,7 @@ class Servers:
             self._starter.adopt(directory)
         flags = (*TIMES, *OWN_FLAGS, *flags)
         with (
-            _reserved_ports(2 * size) as ports,
+            keep_reserved(free_ports(2 * size)) as ports,
             Cluster(directory, size, flags=flags, ports=ports, starter=self._starter) as cluster,
         ):
             yield cluster
@@ -161,14 +161,3 @@ class Servers:
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-
-@contextlib.contextmanager
-def _reserved_ports(count: int) -> Iterator[list[int]]:
-    """Reserve free ports; only listeners with SO_REUSEPORT can use them meanwhile."""
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for one in sockets:
-            one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-            one.bind((HOST, 0))
-        yield [one.getsockname()[1] for one in sockets]

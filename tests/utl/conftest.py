@@ -6,7 +6,6 @@ import contextlib
 import io
 import os
 import re
-import socket
 import subprocess
 import sys
 from dataclasses import dataclass
@@ -17,6 +16,7 @@ import pytest
 
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.testing.ports import keep_reserved
 from etcdpy.utl.main import main
 from tests.support.client import Client
 from tests.support.programs import clean_environment, reference_program
@@ -264,14 +264,8 @@ def save_snapshot(server: Server, target: Path, *flags: str) -> None:
 
 
 def keep_ports(stopped: StoppedServer) -> Iterator[StoppedServer]:
-    """Yield a server whose ports stay reserved, because tests start it again minutes later.
-
-    `free_ports` skips a bound port. A server can still listen there, because both set SO_REUSEADDR.
-    """
-    with socket.socket() as client, socket.socket() as peer:
-        for holder, port in ((client, stopped.server.client_port), (peer, stopped.server.peer_port)):
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            holder.bind(("127.0.0.1", port))
+    """Yield a server whose ports stay reserved, because tests start it again minutes later."""
+    with keep_reserved([stopped.server.client_port, stopped.server.peer_port]):
         yield stopped
 
 
