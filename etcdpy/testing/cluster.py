@@ -63,6 +63,8 @@ class ClusterMember:
     peer_scheme: str = "http"
     peer_host: str = ""
     """Where other members reach this one, if that is not `host`."""
+    working_directory: Path | None = None
+    """Where the member's command runs, if not in the current directory."""
 
     @property
     def endpoint(self) -> str:
@@ -176,6 +178,7 @@ class Cluster:
         with member.log_path.open("ab") as log:
             member.process = subprocess.Popen(
                 [*member.command_prefix, *self.command, *self._arguments(member), *self.flags],
+                cwd=member.working_directory,
                 env=_environment(),
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,

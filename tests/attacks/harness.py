@@ -22,6 +22,7 @@ from tests.rpc.listening import GrpcPeer, Peer
 from tests.support.client import Client
 from tests.support.scrape import scrape
 from tests.support.server import Server
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -140,13 +141,6 @@ class AttackedServer:
             count += target.startswith("/") and target.endswith(" (deleted)")
         return count
 
-    def wait_until(self, condition: Callable[[], bool]) -> None:
-        """Wait until a condition holds."""
-        deadline = time.monotonic() + RECOVERY_SECONDS_MAX
-        while not condition():
-            assert time.monotonic() < deadline, "the server has not released its resources"
-            time.sleep(0.05)
-
 
 @contextmanager
 def run_attacked_server(
@@ -161,8 +155,8 @@ def run_attacked_server(
         server.flags += (f"--listen-client-urls={urls}", "--auto-tls")
     with server:
         yield under_attack
-        under_attack.wait_until(lambda: under_attack.read_transactions == 1)
-        under_attack.wait_until(lambda: under_attack.unlinked_files == 0)
+        eventually(lambda: under_attack.read_transactions == 1)
+        eventually(lambda: under_attack.unlinked_files == 0)
         server.restart()
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import zlib
 from typing import TYPE_CHECKING
@@ -13,6 +12,7 @@ from etcdpy.http1.limits import HttpLimits
 from etcdpy.peer.listener import CONNECTIONS_MAX
 from tests.attacks.harness import run
 from tests.rpc.listening import Peer
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
@@ -148,7 +148,6 @@ def test_thousands_of_idle_connections(under_attack: AttackedServer, port: str) 
                 0
             ] == 200
             if port == "peer":
-                while sum(not peer.reader.at_eof() for peer in peers) > CONNECTIONS_MAX:
-                    await asyncio.sleep(0.01)
+                await wait_until(lambda: sum(not peer.reader.at_eof() for peer in peers) <= CONNECTIONS_MAX)
 
         run(attack)

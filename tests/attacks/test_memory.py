@@ -18,6 +18,7 @@ from tests.rpc.listening import WATCH
 from tests.support.client import Client
 from tests.support.programs import Kind
 from tests.support.scrape import fetch, scrape
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -47,7 +48,7 @@ def under_attack(candidate: Kind, tmp_path_factory: pytest.TempPathFactory) -> I
     with run_attacked_server(kind, tmp_path_factory.mktemp("memory")) as server:
         yield server
         # The memory of requests and responses must be released.
-        server.wait_until(lambda: all(buffered_bytes(server, what) < MB for what in ("request", "response")))
+        eventually(lambda: all(buffered_bytes(server, what) < MB for what in ("request", "response")))
 
 
 def buffered_bytes(under_attack: AttackedServer, what: str) -> float:
@@ -142,7 +143,7 @@ def test_new_connections_replace_idle_ones(candidate: Kind, tmp_path: Path) -> N
                 with suppress(ConnectionError):
                     idle.sendall(first_bytes)
                     idle.recv(1)
-        under_attack.wait_until(lambda: is_healthy(under_attack))
+        eventually(lambda: is_healthy(under_attack))
         with Client(under_attack.server.endpoint) as client:
             client.put(b"a", b"b")
 

@@ -14,9 +14,10 @@ from etcdpy.auth import AuthInfo
 from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client, Refusal
-from tests.support.inprocess import configurations, run, wait_until
-from tests.support.programs import Kind, clean_environment
+from tests.support.inprocess import configurations, run
+from tests.support.programs import Kind
 from tests.support.server import Server
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -81,11 +82,9 @@ def test_invalid_variables_are_refused(environment: dict[str, str], text: str) -
 
 
 @pytest.mark.cluster
-def test_root_password_enables_auth(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(
-        "tests.support.server.clean_environment", lambda: clean_environment(ETCD_ROOT_PASSWORD="secret")
-    )
-    server = Server(Kind("container", (*MODULE, "etcd")), tmp_path, ["--bcrypt-cost=4"])
+def test_root_password_enables_auth(tmp_path: Path) -> None:
+    command = ("env", "ETCD_ROOT_PASSWORD=secret", *MODULE, "etcd")
+    server = Server(Kind("container", command), tmp_path, ["--bcrypt-cost=4"])
     with server:
         for _ in range(2):
             with Client(server.endpoint) as client:

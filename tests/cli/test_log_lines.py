@@ -9,8 +9,8 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client
-from tests.support.quorum import eventually
-from tests.support.server import LOG_LINES_MAX, pair
+from tests.support.server import pair
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -77,7 +77,7 @@ def test_log_lines_are_those_of_etcd(reference: Kind, candidate: Kind, tmp_path:
     with pair(reference, candidate, tmp_path, FLAGS) as servers:
         for server in servers:
             # The cluster version is decided after the server is ready.
-            eventually(lambda: CAPABILITIES in server.log_tail(LOG_LINES_MAX))  # noqa: B023
+            eventually(lambda: CAPABILITIES in server.log)  # noqa: B023
             with Client(server.endpoint) as client:
                 client.call(pb.DefragmentRequest())
             server.stop()

@@ -15,12 +15,13 @@ import pytest
 from etcdpy.backend import Backend, Bucket
 from etcdpy.cluster.version import Version
 from etcdpy.proto.version import ETCD_VERSION
+from etcdpy.testing.cluster import MemberFailed
 from etcdpy.testing.ports import free_ports
 from tests.support.client import Client
 from tests.support.programs import clean_environment
-from tests.support.quorum import eventually
 from tests.support.scrape import fetch
-from tests.support.server import Server, ServerFailed
+from tests.support.server import Server
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -221,6 +222,6 @@ def test_member_older_than_the_cluster_version_is_refused(candidate: Kind, tmp_p
                 server.start()
             else:
                 text = "invalid downgrade; server version is lower than determined cluster version"
-                with pytest.raises(ServerFailed, match=text):
+                with pytest.raises(MemberFailed, match=text):
                     server.start()
         assert client.range(b"k").count == 1

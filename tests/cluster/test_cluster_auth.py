@@ -21,9 +21,10 @@ from tests.auth.conftest import (
     make_user,
 )
 from tests.support.client import Client, Refusal
-from tests.support.inprocess import cluster, isolate, leader_of, run, wait_until
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.inprocess import cluster, isolate, leader_of, run
+from tests.support.quorum import MixedCluster
 from tests.support.server import Server
+from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

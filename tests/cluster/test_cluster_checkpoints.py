@@ -10,7 +10,8 @@ import pytest
 
 from etcdpy.lease import NotPrimary
 from etcdpy.proto import rpc_pb2 as pb
-from tests.support.inprocess import cluster, leader_of, run, wait_until
+from tests.support.inprocess import cluster, leader_of, run
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -21,7 +21,8 @@ from etcdpy.testing.ports import free_ports
 from tests.support.client import Client
 from tests.support.inprocess import cluster, configurations, leader_of, run
 from tests.support.programs import clean_environment
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -12,7 +12,8 @@ from etcdpy.backend import Bucket
 from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.corruption_check import DataInconsistent
-from tests.support.inprocess import cluster, configurations, leader_of, put, run, wait_until
+from tests.support.inprocess import cluster, configurations, leader_of, put, run
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -9,7 +9,8 @@ import pytest
 
 from tests.support.client import Client
 from tests.support.programs import reference_program
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

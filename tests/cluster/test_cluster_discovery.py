@@ -13,8 +13,9 @@ from etcdpy.config.sources import load
 from etcdpy.config.value_types import ConfigError
 from etcdpy.logs.logger import Logger
 from tests.support.client import Client
-from tests.support.inprocess import configurations, leader_of, put, read, run, wait_until
+from tests.support.inprocess import configurations, leader_of, put, read, run
 from tests.support.server import Server
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -8,8 +8,9 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client, Refusal
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
 from tests.support.server import Server
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

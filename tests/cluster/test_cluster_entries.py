@@ -13,8 +13,9 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import UserAddOptions
 from etcdpy.server.apply.requests import encode_request
 from etcdpy.wire.protobuf import encode_varint
-from tests.support.inprocess import cluster, leader_of, put, run, wait_until
+from tests.support.inprocess import cluster, leader_of, put, run
 from tests.support.nested_txns import nested_put
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

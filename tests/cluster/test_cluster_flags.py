@@ -29,8 +29,8 @@ from etcdpy.server.work_queue import WorkQueue
 from etcdpy.wal import files
 from tests.support.client import Client, Refusal
 from tests.support.inprocess import cluster, configurations, put, run
-from tests.support.quorum import eventually
 from tests.support.server import Server
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from etcdpy.server.proposals import Result

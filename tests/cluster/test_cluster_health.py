@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
 from tests.support.scrape import Page, fetch, scrape
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -17,7 +17,8 @@ from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.errors import LearnerNotReady
 from tests.support.client import Client, Refusal
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -18,7 +18,8 @@ from etcdpy.testing.firewall import Partition
 from etcdpy.testing.namespaces import Network
 from tests.support.client import Client
 from tests.support.networks import needs_namespaces
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

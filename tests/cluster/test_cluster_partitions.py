@@ -9,7 +9,8 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
-from tests.support.inprocess import ELECTION_MS, cluster, cut, isolate, leader_of, put, read, run, wait_until
+from tests.support.inprocess import ELECTION_MS, cluster, cut, isolate, leader_of, put, read, run
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

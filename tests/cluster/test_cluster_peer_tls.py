@@ -12,7 +12,8 @@ import pytest
 from tests.support.client import Client
 from tests.support.pki import Authority
 from tests.support.programs import reference_kind
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -11,7 +11,8 @@ import pytest
 
 from etcdpy.backend import Backend
 from tests.support.client import Client
-from tests.support.quorum import MixedCluster, eventually, local_revision
+from tests.support.quorum import MixedCluster, local_revision
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -13,8 +13,9 @@ from etcdpy.peer.headers import request_headers
 from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Message, MessageType, Snapshot
 from tests.support.client import Client, WatchStream
-from tests.support.inprocess import cluster, isolate, leader_of, put, run, wait_until
-from tests.support.quorum import MixedCluster, eventually, local_revision
+from tests.support.inprocess import cluster, isolate, leader_of, put, run
+from tests.support.quorum import MixedCluster, local_revision
+from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,7 +11,8 @@ from etcdpy import embed, wal
 from etcdpy.cluster.urls import Url
 from etcdpy.logs.logger import Logger
 from etcdpy.peer.srv_discovery import LookupFailed, SrvRecord
-from tests.support.inprocess import configurations, leader_of, put, read, run, wait_until
+from tests.support.inprocess import configurations, leader_of, put, read, run
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -16,8 +16,8 @@ from etcdpy.testing.cluster import Cluster
 from tests.deploy.manifests import DEPLOY
 from tests.support.client import Client
 from tests.support.programs import etcdpy_command
-from tests.support.quorum import eventually
 from tests.support.scrape import scrape
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

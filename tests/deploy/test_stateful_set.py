@@ -18,8 +18,8 @@ from etcdpy.client import Client, Tls
 from tests.deploy.manifests import DEPLOY, environment, objects, probe_port, stateful_set
 from tests.support.pki import Authority
 from tests.support.programs import clean_environment
-from tests.support.quorum import eventually
 from tests.support.scrape import Page, fetch
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -13,8 +13,8 @@ from etcdpy.testing.ports import free_ports
 from tests.deploy.manifests import probe_port, static_pod
 from tests.support.pki import Authority
 from tests.support.programs import clean_environment, etcdpy_command
-from tests.support.quorum import eventually
 from tests.support.scrape import fetch
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -18,9 +18,9 @@ from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from tests.auth.conftest import QUICK_PASSWORDS, READ, grant, make_root, make_user
 from tests.support.client import Client, Refusal
-from tests.support.quorum import eventually
 from tests.support.raw_grpc import raw_call
 from tests.support.server import Server
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

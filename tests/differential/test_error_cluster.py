@@ -15,8 +15,9 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client, Refusal
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
 from tests.support.raw_grpc import raw_call
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -13,8 +13,9 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client, Refusal
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
 from tests.support.scrape import Labels, Scrape, scrape
+from tests.support.waiting import eventually
 
 from .test_metrics import (
     CLUSTER_DASHBOARDS,

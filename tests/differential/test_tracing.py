@@ -10,10 +10,11 @@ import pytest
 
 from etcdpy.proto import lock_pb2
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.testing.cluster import MemberFailed
 from tests.support.client import Client
 from tests.support.quorum import MixedCluster
 from tests.support.scrape import fetch
-from tests.support.server import Server, ServerFailed
+from tests.support.server import Server
 from tests.support.span_receiver import SpanReceiver
 
 if TYPE_CHECKING:
@@ -213,5 +214,5 @@ def test_packages_are_needed_only_if_enabled(
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
     with Server(candidate, tmp_path):
         pass
-    with pytest.raises(ServerFailed, match=r"pip install 'etcdpy-server\[tracing\]'"):
+    with pytest.raises(MemberFailed, match=r"pip install 'etcdpy-server\[tracing\]'"):
         Server(candidate, tmp_path, ["--enable-distributed-tracing"]).start()

@@ -24,9 +24,9 @@ from tests.support.programs import (
     old_kind,
     system_etcd_kind,
 )
-from tests.support.quorum import eventually
 from tests.support.server import Server
 from tests.support.v2_client import V2Client, V2Response, Wait, read_all_events
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

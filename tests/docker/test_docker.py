@@ -10,7 +10,7 @@ import pytest
 
 from etcdpy.client import Client, prefix
 from tests.docker.engine import ROOT, SLIM, docker, missing_requirement, running_engine
-from tests.support.quorum import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -17,8 +17,9 @@ from etcdpy.config.settings import Config
 from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.startup.bootstrap import DataDirectoryError
+from etcdpy.testing.cluster import MemberFailed
 from tests.support.client import Client
-from tests.support.server import Server, ServerFailed
+from tests.support.server import Server
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -105,7 +106,7 @@ def test_database_and_log_of_different_times_are_refused_as_by_etcd(
             shutil.copy(database / "snap" / "db", member / "snap" / "db")
             server.flags = ("--force-new-cluster",) if force else ()
             server.log_path.unlink()
-            with pytest.raises(ServerFailed):
+            with pytest.raises(MemberFailed):
                 server.start()
             output = server.log_path.read_text()
             assert all(re.search(text, output) for text in texts), output

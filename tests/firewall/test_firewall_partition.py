@@ -10,7 +10,7 @@ import pytest
 from etcdpy.testing.firewall import Partition, Rule
 from etcdpy.testing.namespaces import Namespace, Network
 from tests.support.networks import needs_namespaces
-from tests.support.quorum import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -10,8 +10,9 @@ import pytest
 from etcdpy.http1.client import RESPONSE_BYTES_MAX, ClientResponse, HttpClient, HttpError
 from etcdpy.http1.messages import Response
 from tests.http1.serving import serving
-from tests.rpc.listening import on_both_loops, wait_until
+from tests.rpc.listening import on_both_loops
 from tests.support.streams import StreamServer
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping

@@ -11,7 +11,8 @@ import pytest
 
 from etcdpy.http1.messages import Body, BodyError, BodyTooLarge, Response
 from tests.http1.serving import body_of, get, post, serving
-from tests.rpc.listening import on_both_loops, wait_until
+from tests.rpc.listening import on_both_loops
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable

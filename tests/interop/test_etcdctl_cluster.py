@@ -21,7 +21,8 @@ import pytest
 
 from tests.support.client import Client
 from tests.support.programs import clean_environment, etcdctl_programs, reference_program
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -25,8 +25,9 @@ from tests.auth.conftest import (
 )
 from tests.support.client import Client, Refusal
 from tests.support.programs import old_kind
-from tests.support.quorum import MixedCluster, eventually, local_revision
+from tests.support.quorum import MixedCluster, local_revision
 from tests.support.releases import kinds_of, mix
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

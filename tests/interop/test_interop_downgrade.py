@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.programs import built_kind, clean_environment, reference_program
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
 from tests.support.releases import kinds_of, wait_for_version
+from tests.support.waiting import eventually
 from tests.support.writers import Writers
 
 if TYPE_CHECKING:

@@ -9,8 +9,9 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.utl.main import main as utl
 from tests.support.client import Client
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
 from tests.support.releases import OURS, kinds_of, mix, wait_for_version
+from tests.support.waiting import eventually
 from tests.support.writers import Writers
 
 if TYPE_CHECKING:

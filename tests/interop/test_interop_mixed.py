@@ -9,7 +9,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client, Refusal
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
 from tests.support.releases import (
     OLD,
     OURS,
@@ -19,6 +19,7 @@ from tests.support.releases import (
     wait_for_version,
     with_corruption_checks,
 )
+from tests.support.waiting import eventually
 from tests.support.writers import Writers
 
 if TYPE_CHECKING:

@@ -12,8 +12,9 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.auth.conftest import DENIED, QUICK_PASSWORDS, USER_EMPTY, make_root, make_user
 from tests.support.client import Client, Refusal
 from tests.support.programs import old_kind
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
 from tests.support.scrape import fetch
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -9,8 +9,8 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client, Refusal
 from tests.support.proxies import Gateway, GrpcProxy
-from tests.support.quorum import eventually
 from tests.support.server import Server
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -13,8 +13,9 @@ from etcdpy.utl.main import main as utl
 from tests.auth.conftest import QUICK_PASSWORDS, make_root
 from tests.support.client import Client, Refusal
 from tests.support.programs import built_kind
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
 from tests.support.releases import kinds_of, mix, wait_for_version
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -10,8 +10,9 @@ import pytest
 
 from tests.support.client import Client
 from tests.support.programs import old_kind
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
 from tests.support.v2_client import V2Client
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

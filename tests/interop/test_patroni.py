@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.patroni import PatroniNode, postgresql_directory, until
+from tests.support.patroni import SECONDS_MAX, PatroniNode, postgresql_directory
 from tests.support.quorum import MixedCluster
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -54,32 +55,30 @@ def test_replica_takes_over_when_the_primary_is_killed(
         nodes = [PatroniNode(f"pg{n}", short_directory / f"pg{n}", endpoints, programs) for n in range(2)]
         first, second = nodes
         stack.enter_context(first)
-        until(lambda: first.role() == "primary", "a primary")
+        eventually(lambda: first.role() == "primary", SECONDS_MAX)
         stack.enter_context(second)
-        until(lambda: second.role() == "replica", "a replica")
+        eventually(lambda: second.role() == "replica", SECONDS_MAX)
         first.sql("create table kept (number int)")
         first.sql("insert into kept values (1)")
-        until(
+        eventually(
             lambda: second.sql("select count(*) from pg_stat_wal_receiver where status='streaming'") == "1",
-            "streaming",
+            SECONDS_MAX,
         )
         if members > 1:
             etcd.kill(etcd.leader())
-            until(
-                lambda: accepts_writes(first, "insert into kept values (2)"), "a write without the old leader"
-            )
+            eventually(lambda: accepts_writes(first, "insert into kept values (2)"), SECONDS_MAX)
         keys = etcd.ctl("get", "/service/demo/", "--prefix", "--keys-only") or ""
         assert "/service/demo/leader" in keys.split()
 
         # The primary is killed. Its lock expires with its lease, and the replica takes over.
         first.kill()
-        until(lambda: second.role() == "primary", "a new primary")
+        eventually(lambda: second.role() == "primary", SECONDS_MAX)
         assert second.sql("select number from kept where number = 1") == "1"
         assert accepts_writes(second, "insert into kept values (3)")
 
         # The old primary comes back as a replica. A manual switchover makes it the primary again.
         first.start()
-        until(lambda: first.role() == "replica", "the old primary as a replica")
-        until(lambda: first.sql("select count(*) from kept where number = 3") == "1", "the missed rows")
+        eventually(lambda: first.role() == "replica", SECONDS_MAX)
+        eventually(lambda: first.sql("select count(*) from kept where number = 3") == "1", SECONDS_MAX)
         second.post("switchover", {"leader": second.name, "candidate": first.name})
-        until(lambda: first.role() == "primary", "the switchover")
+        eventually(lambda: first.role() == "primary", SECONDS_MAX)

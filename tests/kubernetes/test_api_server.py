@@ -12,8 +12,9 @@ import pytest
 from tests.support.client import Client
 from tests.support.go_tests import SECONDS_MAX, run_go_test
 from tests.support.programs import built_kubernetes_tests
-from tests.support.quorum import MixedCluster, eventually, local_revision
+from tests.support.quorum import MixedCluster, local_revision
 from tests.support.scrape import scrape
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from concurrent.futures import Future

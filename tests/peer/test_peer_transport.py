@@ -21,6 +21,7 @@ from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Entry, Message, MessageType, Snapshot
 from tests.rpc.listening import LogRecorder
 from tests.support.streams import StreamServer
+from tests.support.waiting import wait_until
 
 CLUSTER = 0xABCDEF
 DEADLINE_S = 10
@@ -139,8 +140,7 @@ async def connect(one: Peer, two: Peer) -> None:
     for peer, other in ((one, 2), (two, 1)):
         remote = peer.transport.find(other)
         assert remote is not None
-        while not remote.has_streams:
-            await asyncio.sleep(0.01)
+        await wait_until(lambda remote=remote: remote.has_streams)
 
 
 def run(test: Callable[[], Coroutine[object, object, None]]) -> None:
@@ -236,15 +236,13 @@ def test_lost_peer_is_reported_and_reconnected() -> None:
         async with pair() as (one, two):
             await connect(one, two)
             await two.stop()
-            while one.transport.active_since(2) is not None:
-                await asyncio.sleep(0.01)
+            await wait_until(lambda: one.transport.active_since(2) is None)
             while one.member.unreachable.empty():
                 one.transport.send([heartbeat(2, 1)])
                 await asyncio.sleep(0.01)
             await two.start(int(two.url.rsplit(":", 1)[1]))
             two.transport.add(1, [one.url])
-            while one.transport.active_since(2) is None:
-                await asyncio.sleep(0.01)
+            await wait_until(lambda: one.transport.active_since(2) is not None)
 
     run(scenario)
 
@@ -261,8 +259,7 @@ def test_stream_is_reopened_after_an_exception_in_the_receiver() -> None:
 
             two.member.step = fail  # type: ignore[method-assign]
             one.transport.send([heartbeat(2, 1)])
-            while not two.transport.metrics.peer(1).received_failures:
-                await asyncio.sleep(0.01)
+            await wait_until(lambda: two.transport.metrics.peer(1).received_failures)
             await connect(one, two)
             one.transport.send([heartbeat(2, 1)])
             await two.member.received.get()
@@ -531,8 +528,9 @@ def test_unreachable_member_is_logged_with_the_text_of_etcd(monkeypatch: pytest.
         log = LogRecorder()
         transport = PeerTransport(FakeMember(1), ["http://127.0.0.1:1"], cast("Logger", log))
         transport.add(2, ["http://127.0.0.1:1"])
-        while not any("error" in fields for fields in log.find("prober detected unhealthy status")):
-            await asyncio.sleep(0.01)
+        await wait_until(
+            lambda: any("error" in fields for fields in log.find("prober detected unhealthy status"))
+        )
         assert log.find("prober detected unhealthy status")[-1] == {
             "round-tripper-name": "ROUND_TRIPPER_RAFT_MESSAGE",
             "remote-peer-id": "2",
@@ -544,8 +542,7 @@ def test_unreachable_member_is_logged_with_the_text_of_etcd(monkeypatch: pytest.
         remote = transport.find(2)
         assert remote is not None
         remote.set_urls([peer.url])
-        while not transport.metrics.peer(2).round_trips_s.count:
-            await asyncio.sleep(0.01)
+        await wait_until(lambda: transport.metrics.peer(2).round_trips_s.count)
         log.lines.clear()
         await asyncio.sleep(0.1)  # time for two more warnings
         assert not log.find("prober detected unhealthy status")
@@ -572,8 +569,7 @@ def test_peer_that_disconnects_during_a_response_is_not_logged_as_an_error() -> 
             await reader.readuntil(b"\r\n\r\n")
             one.transport.send([heartbeat(2, 1)])
             writer.transport.abort()
-            while one.listener.server.tasks:
-                await asyncio.sleep(0.001)
+            await wait_until(lambda: not one.listener.server.tasks)
         assert log.find("failed to handle a request of a peer") == []
         await one.stop()
 

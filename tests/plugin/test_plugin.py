@@ -10,7 +10,6 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -19,6 +18,7 @@ import pytest
 
 from tests.support.networks import needs_namespaces
 from tests.support.programs import old_program
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -210,10 +210,8 @@ def test_killed_pytest_leaves_no_servers_or_directories(pytester: pytest.Pyteste
         assert len(endpoints) == 4
         assert not any(refuses_connections(endpoint) for endpoint in endpoints)
         process.send_signal(signal.SIGKILL)
-    deadline = time.monotonic() + TIMEOUT_S
-    while not all(refuses_connections(endpoint) for endpoint in endpoints) or list(scratch.iterdir()):
-        assert time.monotonic() < deadline, "servers or directories remain"
-        time.sleep(0.01)
+    eventually(lambda: all(refuses_connections(endpoint) for endpoint in endpoints))
+    eventually(lambda: not list(scratch.iterdir()))
 
 
 @pytest.mark.cluster

@@ -23,14 +23,14 @@ from etcdpy.logs.logger import Level, Logger
 from etcdpy.proxy.gateway import START, open_gateway
 from etcdpy.proxy.tcp_forwarding import Forwarder, Target
 from etcdpy.testing.ports import free_ports
-from tests.rpc.listening import on_both_loops, wait_until
+from tests.rpc.listening import on_both_loops
 from tests.support.client import Client
 from tests.support.dns_server import dns_server
 from tests.support.pki import Authority
 from tests.support.programs import reference_program
 from tests.support.proxies import Gateway
-from tests.support.quorum import eventually
 from tests.support.server import Server
+from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:
     from asyncio import StreamReader, StreamWriter

@@ -17,11 +17,12 @@ from tests.support.differential_run import DifferentialRun, revision_of
 from tests.support.pki import Authority
 from tests.support.programs import clean_environment
 from tests.support.proxies import GrpcProxy
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
 from tests.support.response_comparison import comparable
 from tests.support.scrape import fetch, scrape
 from tests.support.sequence import Sequence, UnaryCall
 from tests.support.server import Server
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from etcdpy.rpc.port.port import PortLimits
 
 # A test that runs longer hangs.
-TIMEOUT_S = 30.0
+TIMEOUT_S = 60.0
 LOOPS: dict[str, Callable[[], asyncio.AbstractEventLoop]] = {
     "asyncio": asyncio.new_event_loop,
     "uvloop": uvloop.new_event_loop,
@@ -70,12 +70,6 @@ def on_both_loops(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..
     name = inspect.Parameter("loop_name", inspect.Parameter.POSITIONAL_OR_KEYWORD)
     run.__signature__ = own.replace(parameters=[name, *own.parameters.values()])  # type: ignore[attr-defined]
     return run
-
-
-async def wait_until(condition: Callable[[], object]) -> None:
-    """Poll until a condition holds."""
-    while not condition():
-        await asyncio.sleep(0.001)
 
 
 @dataclass

@@ -18,16 +18,8 @@ from etcdpy.rpc.port.port import PortLimits
 from etcdpy.rpc.services.watch import PENDING_BYTES_MAX
 from tests.http2 import wire
 from tests.rpc.grpc_wire import MemoryClient, pack_message
-from tests.rpc.listening import (
-    STATUS,
-    WATCH,
-    GrpcPeer,
-    Peer,
-    client_port,
-    on_both_loops,
-    port_member,
-    wait_until,
-)
+from tests.rpc.listening import STATUS, WATCH, GrpcPeer, Peer, client_port, on_both_loops, port_member
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -25,6 +25,7 @@ from tests.http2 import wire
 from tests.rpc.grpc_wire import pack_message
 from tests.rpc.listening import STATUS, WATCH, GrpcPeer, Peer, client_port, on_both_loops, port_member
 from tests.support.pki import Authority
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -83,8 +84,7 @@ class ServerUnderTest:
         self.member.delays_responses = True
         count = len(self.member.delayed)
         peer.send_request(REVOKE, b"", TIMEOUT)
-        while len(self.member.delayed) == count:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: len(self.member.delayed) != count)
         self.member.delays_responses = False
         blob = peer.send_request(RANGE, pb.RangeRequest(key=b"blob").SerializeToString(), TIMEOUT)
         while not peer.responses.get(blob) or not peer.responses[blob].data:
@@ -101,8 +101,7 @@ class ServerUnderTest:
         self.member.delays_responses = True
         count = len(self.member.delayed)
         peers[2].write(b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n")
-        while len(self.member.delayed) == count:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: len(self.member.delayed) != count)
         self.member.delays_responses = False
         return peers
 
@@ -113,8 +112,7 @@ class ServerUnderTest:
     async def check_released(self, *, connections: int = 0) -> None:
         """Check that only `connections` idle connections are left."""
         listeners, member = self.listeners, self.member
-        while len(listeners.port.connections) > connections:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: len(listeners.port.connections) <= connections)
         self.release()
         listeners.port.router.leader_requirement.check()
         for _ in range(20):
@@ -173,8 +171,8 @@ async def test_killed_clients_leave_nothing(tmp_path: Path, settings: dict[str, 
     async def test(server: ServerUnderTest) -> None:
         peers = [await server.connect_busy_client() for _ in range(5)]
         assert server.member.state.hub.synced_watchers == 15
-        while len(server.listeners.port.deadlines) < 20:  # the fifth has its response, which it does not read
-            await asyncio.sleep(0.001)
+        # The fifth has its response, which it does not read.
+        await wait_until(lambda: len(server.listeners.port.deadlines) >= 20)
         for peer in peers:
             kill(peer)
         await server.check_released()
@@ -261,8 +259,7 @@ async def test_cancelled_http_requests_over_http2_leave_nothing(tmp_path: Path, 
         for stream_id in (1, 3, 5):
             block = wire.encode_static(pairs)
             peer.write(wire.frame(wire.HEADERS, wire.END_HEADERS | wire.END_STREAM, stream_id, block))
-        while len(server.member.delayed) < 3:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: len(server.member.delayed) >= 3)
         assert len(server.listeners.http.tasks) == 3
         peer.write(wire.reset(1))
         server.member.delays_responses = False

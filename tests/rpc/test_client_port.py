@@ -21,6 +21,7 @@ from tests.rpc.listening import (
     on_both_loops,
     port_member,
 )
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -100,8 +101,7 @@ async def test_half_closed_http1_client_gets_its_response(tmp_path: Path) -> Non
         peer = await Peer.connect(listeners.urls[0])
         peer.write(GET_HEALTH)
         peer.writer.write_eof()
-        while not member.delayed:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: member.delayed)
         member.release()
         assert b'"health":"true"' in await peer.read_to_end()
 
@@ -115,8 +115,7 @@ async def test_disconnected_client_is_removed_at_once(tmp_path: Path) -> None:
                 await peer.http_request()
             began = listeners.port.loop.time()
             peer.close()
-            while listeners.port.connections:
-                await asyncio.sleep(0.001)
+            await wait_until(lambda: not listeners.port.connections)
             assert listeners.port.loop.time() - began < 0.5
 
 
@@ -219,8 +218,7 @@ async def test_shutdown_waits_for_running_calls(tmp_path: Path) -> None:
         stream_id = grpc.send_request("/etcdserverpb.Lease/LeaseRevoke", b"")
         http = await Peer.connect(url)
         http.write(GET_HEALTH)
-        while len(member.delayed) < 2:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: len(member.delayed) >= 2)
         stopping = asyncio.ensure_future(listeners.stop())
         await grpc.until_goaway()
         assert not stopping.done()
@@ -240,8 +238,7 @@ async def test_shutdown_aborts_calls_after_the_grace_period(tmp_path: Path) -> N
         grpc = await GrpcPeer.connect(listeners.urls[0])
         grpc.send_preface()
         grpc.send_request("/etcdserverpb.Lease/LeaseRevoke", b"")
-        while not member.delayed:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: member.delayed)
         began = loop.time()
         await listeners.stop()
         assert 0.9 < loop.time() - began < 3.0

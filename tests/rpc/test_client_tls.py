@@ -31,9 +31,9 @@ from tests.rpc.listening import (
     client_port,
     on_both_loops,
     port_member,
-    wait_until,
 )
 from tests.support.pki import Authority, Identity
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -291,8 +291,7 @@ async def test_http_requests_over_http2_are_limited_and_cancelled(
         assert (await peer.response(7)).reset == 7  # REFUSED_STREAM
         peer.write(wire.reset(1))
         peer.next_id = 9
-        while len(member.delayed) < 3:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: len(member.delayed) >= 3)
         member.release()
         assert (await peer.response(3)).headers[":status"] == "200"
         assert (await peer.response(5)).headers[":status"] == "200"
@@ -317,11 +316,9 @@ async def test_client_certificates_are_verified(
         assert await is_refused(url, authority.trust(stranger, ["h2"]))
         # A server certificate is not accepted from a client.
         assert await is_refused(url, authority.trust(server, ["h2"]))
-        while len(log.find(REJECTED)) < 3:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: len(log.find(REJECTED)) >= 3)
         assert str(log.find(REJECTED)[0]["remote_addr"]).startswith("127.0.0.1:")
-        while listeners.port.connections:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: not listeners.port.connections)
 
 
 @on_both_loops
@@ -591,12 +588,10 @@ async def test_cve_2026_73500_stalled_handshake_is_closed(
         silent = await Peer.connect(f"http://127.0.0.1:{number}")
         slow = await Peer.connect(f"http://127.0.0.1:{number}")
         slow.write(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03")
-        while len(listeners.port.connections) < 2:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: len(listeners.port.connections) >= 2)
         assert await silent.read_to_end() == b""
         assert await slow.read_to_end() == b""
-        while listeners.port.connections:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: not listeners.port.connections)
         assert len(log.find(REJECTED)) == 2
 
 
@@ -606,15 +601,13 @@ async def test_handshakes_count_as_connections(tmp_path: Path, server: Identity)
     async with client_port(tmp_path, URL, limits=limits, **tls_settings(server)) as listeners:
         number = listeners.urls[0].rpartition(":")[2]
         peers = [await Peer.connect(f"http://127.0.0.1:{number}") for _ in range(3)]
-        while len(listeners.port.connections) < 3:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: len(listeners.port.connections) >= 3)
         extra = await Peer.connect(f"http://127.0.0.1:{number}")
         assert await extra.read_to_end() == b""
         assert (listeners.port.refused, len(listeners.port.connections)) == (1, 3)
         for peer in peers:
             peer.abort()
-        while listeners.port.connections:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: not listeners.port.connections)
 
 
 @on_both_loops
@@ -633,8 +626,7 @@ async def test_garbage_instead_of_a_handshake_is_refused(
             peer = await Peer.connect(f"http://127.0.0.1:{number}")
             peer.abort()
         assert await grpc_status(listeners.urls[0], authority.trust(alpn=["h2"])) == 0
-        while listeners.port.connections:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: not listeners.port.connections)
         assert 3 <= len(log.find(REJECTED)) <= 2 * REJECTIONS_LOGGED_PER_S + 4
 
 
@@ -644,8 +636,7 @@ async def test_stop_closes_unfinished_handshakes(tmp_path: Path, server: Identit
         number = listeners.urls[0].rpartition(":")[2]
         for _ in range(3):
             await Peer.connect(f"http://127.0.0.1:{number}")
-        while len(listeners.port.connections) < 3:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: len(listeners.port.connections) >= 3)
     assert not listeners.port.connections
 
 
@@ -661,8 +652,7 @@ async def test_client_may_disconnect_without_close_notify(
         raw = peer.writer.get_extra_info("socket")
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
         peer.abort()
-        while listeners.port.connections:
-            await asyncio.sleep(0.001)
+        await wait_until(lambda: not listeners.port.connections)
 
 
 @on_both_loops

@@ -21,7 +21,8 @@ from etcdpy.rpc.services import Health, make_router
 from etcdpy.rpc.services.lease import QUEUED_RENEWALS_MAX
 from etcdpy.server.errors import NotSupported
 from tests.rpc.fakes import FakeMember, FakeSnapshot
-from tests.rpc.listening import Peer, client_port, on_both_loops, port_member, wait_until
+from tests.rpc.listening import Peer, client_port, on_both_loops, port_member
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -21,8 +21,9 @@ from etcdpy.rpc.port.tls_transport import EMPTY_RECORDS_MAX
 from tests.http2 import wire
 from tests.rpc.grpc_wire import PATH, MemoryClient, pack_message, router_of
 from tests.rpc.harness import listening, make_port
-from tests.rpc.listening import GrpcPeer, client_port, on_both_loops, wait_until
+from tests.rpc.listening import GrpcPeer, client_port, on_both_loops
 from tests.support import tls_records
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

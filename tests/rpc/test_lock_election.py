@@ -15,7 +15,7 @@ from etcdpy.rpc.services.watch import PENDING_BYTES_MAX
 from etcdpy.server.errors import NoSpace
 from tests.rpc.fakes import FakeMember, RecordingCall
 from tests.rpc.harness import CallFailed, Client, run_async, serving_member
-from tests.rpc.listening import wait_until
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from grpc import aio

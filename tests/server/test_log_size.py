@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.server.background.tasks import LOG_BYTES_MAX
-from tests.support.inprocess import cluster, leader_of, put, run, wait_until
+from tests.support.inprocess import cluster, leader_of, put, run
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path

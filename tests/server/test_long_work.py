@@ -16,6 +16,7 @@ from etcdpy.server.background.tasks import COMPACTION_HOLD_S_MAX
 from etcdpy.server.errors import TooManyRequests
 from etcdpy.server.snapshots import SNAPSHOT_FILES_MAX, SnapshotExpired, SnapshotReader, SnapshotWriter
 from etcdpy.server.work_queue import SLICE_S, WorkQueue
+from tests.support.waiting import wait_until
 from tests.support.worker import ImmediateWorker
 
 if TYPE_CHECKING:
@@ -152,8 +153,7 @@ async def test_a_compaction_waits_for_a_read_for_a_limited_time(server: Server, 
     assert store.compactor.is_pending
     clock = server.member.clock
     server.member.clock = lambda: clock() + 2 * COMPACTION_HOLD_S_MAX
-    while store.compactor.is_pending:
-        await asyncio.sleep(0.01)
+    await wait_until(lambda: not store.compactor.is_pending)
     with pytest.raises(Compacted):
         slow.read()
 
@@ -207,8 +207,7 @@ async def test_a_hash_at_the_current_revision_does_not_use_the_hash_of_a_compact
         await client.put("key", str(number))
     store = server.member.state.store
     await client.compact(store.revision)
-    while store.compactor.is_pending:
-        await asyncio.sleep(0.01)
+    await wait_until(lambda: not store.compactor.is_pending)
     remembered = await result_of(lambda done: server.api.hash_kv(store.revision, done))
     computed = await result_of(lambda done: server.api.hash_kv(0, done))
     assert (remembered.compact_revision, computed.compact_revision) == (-1, store.revision)

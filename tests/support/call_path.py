@@ -26,6 +26,7 @@ from etcdpy.config.sources import load
 from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.cluster import Cluster
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -111,8 +112,8 @@ async def of_append() -> CallPath:
         loop = asyncio.get_running_loop()
         for _ in range(REPETITIONS):
             earlier = await loop.run_in_executor(None, put)
-            while store.revision < earlier:  # the leader needs only the other follower for its quorum
-                await asyncio.sleep(0.001)
+            # The leader needs only the other follower for its quorum.
+            await wait_until(lambda earlier=earlier: store.revision >= earlier)
             target = earlier + 1
             path = CallPath()
             sending = loop.run_in_executor(None, put)

@@ -17,16 +17,17 @@ import signal
 import subprocess
 import sys
 import threading
-import time
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from tests.support.waiting import eventually
+
 from .ctl import without_log_lines
 from .ctl_fork_server import ForkServer
 from .programs import clean_environment, reference_program
+from .scrape import fetch
 from .server import Server
 
 if TYPE_CHECKING:
@@ -35,7 +36,6 @@ if TYPE_CHECKING:
     from .programs import Kind
 
 FOLLOW_SECONDS_MAX = 20.0
-VERSION_SECONDS_MAX = 30.0
 SERVER_FLAGS = (
     "--initial-advertise-peer-urls=http://127.0.0.1:2",
     "--initial-cluster=default=http://127.0.0.1:2",
@@ -153,15 +153,7 @@ class Side:
 
 def wait_for_cluster_version(server: Server, version: str) -> None:
     """Poll `/version` until it reports this cluster version."""
-    deadline = time.monotonic() + VERSION_SECONDS_MAX
-    while time.monotonic() < deadline:
-        with urllib.request.urlopen(
-            f"http://{server.endpoint}/version", timeout=VERSION_SECONDS_MAX
-        ) as match:
-            if json.load(match)["etcdcluster"].startswith(version):
-                return
-        time.sleep(0.1)
-    raise AssertionError(f"{server.kind.name} does not reach cluster version {version}")
+    eventually(lambda: json.loads(fetch(server.endpoint, "/version").text)["etcdcluster"].startswith(version))
 
 
 @dataclass

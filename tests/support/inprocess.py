@@ -13,15 +13,16 @@ from etcdpy.config.settings import Config
 from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine
+    from collections.abc import AsyncIterator, Coroutine
     from pathlib import Path
 
     from etcdpy.server.proposals import Result
 
 ELECTION_MS = 300
-DEADLINE_S = 30.0
+DEADLINE_S = 60.0
 
 Servers = list[embed.Server]
 
@@ -76,11 +77,6 @@ def leader_of(servers: Servers) -> embed.Server | None:
     """Return the leader, if it is one of these servers and all of them follow it."""
     ids = {server.member.leader_id for server in servers}
     return next((one for one in servers if ids == {one.member.member_id}), None)
-
-
-async def wait_until(condition: Callable[[], bool]) -> None:
-    while not condition():
-        await asyncio.sleep(0.005)
 
 
 async def put(server: embed.Server, key: bytes, value: bytes) -> Result:

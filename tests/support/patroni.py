@@ -12,7 +12,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 import urllib.request
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -20,15 +19,15 @@ from typing import TYPE_CHECKING, Any
 import yaml
 
 from etcdpy.testing.ports import free_ports
+from tests.support.waiting import eventually
 
 from .programs import clean_environment
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
     from types import TracebackType
 
 SECONDS_MAX = 90.0
-POLL_SECONDS = 0.2
 PASSWORD = "secret"  # of databases that exist for one test
 
 # The shortest times that Patroni allows: ttl >= 20 and loop_wait + 2 * retry_timeout <= ttl.
@@ -96,7 +95,7 @@ class PatroniNode:
             os.kill(pid, number)
         except (FileNotFoundError, ProcessLookupError):
             return
-        until(lambda: not Path(f"/proc/{pid}").exists() or _is_zombie(pid), f"end of PostgreSQL {pid}")
+        eventually(lambda: not Path(f"/proc/{pid}").exists() or _is_zombie(pid), SECONDS_MAX)
 
     def role(self) -> str:
         """Return the role that Patroni reports, such as `primary`. It is empty if the node does not run."""
@@ -193,15 +192,3 @@ def _is_zombie(pid: int) -> bool:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
     except FileNotFoundError:
         return True
-
-
-def until(condition: Callable[[], bool], description: str, seconds_max: float = SECONDS_MAX) -> None:
-    """Poll until the condition is true.
-
-    Raises:
-        AssertionError: the condition did not become true in time.
-    """
-    deadline = time.monotonic() + seconds_max
-    while not condition():
-        assert time.monotonic() < deadline, f"timeout: no {description} within {seconds_max:.0f} s"
-        time.sleep(POLL_SECONDS)

@@ -5,25 +5,24 @@ from __future__ import annotations
 import json
 import signal
 import subprocess
-import time
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.cluster import Cluster, ClusterMember
 from etcdpy.testing.ports import free_ports
+from tests.support.waiting import eventually
 
 from .client import Client
 from .programs import clean_environment, reference_program
 from .scrape import fetch
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
     from pathlib import Path
 
     from .programs import Kind
 
 SECONDS_MAX = 30.0
-POLL_SECONDS = 0.02
 
 
 class MixedCluster(Cluster):
@@ -189,17 +188,3 @@ class MixedCluster(Cluster):
 
 def local_revision(client: Client) -> int:
     return client.range(b"\0", count_only=True, serializable=True).header.revision
-
-
-def eventually(condition: Callable[[], bool], seconds: float = SECONDS_MAX) -> None:
-    """Poll until the condition is true. Exceptions of the condition count as false until the timeout."""
-    deadline = time.monotonic() + seconds
-    error: Exception | None = None
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return
-        except Exception as failure:  # noqa: BLE001 - retried; the last one is reported
-            error = failure
-        time.sleep(POLL_SECONDS)
-    raise AssertionError(f"the condition was not true within {seconds} s") from error

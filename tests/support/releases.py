@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from .programs import built_kind, candidate_kind
-from .quorum import eventually
+from .waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -1,35 +1,33 @@
-"""A single-member server in its own process, with its own ports and directory.
+"""A single server in its own process: a `Cluster` of one member, for tests that choose all of its flags.
 
-A thread reads the server's log and sets an event at the line that etcd and etcdpy log when they are ready for
-clients. No port is polled, and every wait has a timeout. Errors contain the last lines of the server's log.
+The server counts as ready at the line that etcd and etcdpy log for it. No request is sent, so this also works
+with TLS and leaves the metrics at zero. Errors contain the last lines of the server's log.
 """
 
 from __future__ import annotations
 
 import contextlib
-import signal
 import subprocess
-import threading
-from collections import deque
-from typing import IO, TYPE_CHECKING
+from typing import TYPE_CHECKING
 
-from etcdpy.testing.ports import free_ports
-
-from .programs import Kind, clean_environment
+from etcdpy.testing.cluster import READY_SECONDS_MAX, STOP_SECONDS_MAX, Cluster, ClusterMember, MemberFailed
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
     from types import TracebackType
 
+    from .programs import Kind
+
 READY_LINE = "ready to serve client requests"
-READY_SECONDS_MAX = 30.0
-STOP_SECONDS_MAX = 20.0
-LOG_LINES_MAX = 400
 
 
-class ServerFailed(Exception):
-    """The process did not start or stop in time. The text ends with its last log lines."""
+class _BareCluster(Cluster):
+    """A cluster whose members get no arguments besides `flags`."""
+
+    def _arguments(self, member: ClusterMember) -> list[str]:
+        return []
 
 
 class Server:
@@ -49,13 +47,13 @@ class Server:
         self.kind = kind
         self.directory = directory
         self.flags = tuple(flags)
-        self.client_port, self.peer_port = free_ports(2)
-        self.log_path = directory / "server.log"
-        self._process: subprocess.Popen[str] | None = None
-        self._reader: threading.Thread | None = None
-        self._started_or_failed = threading.Event()
-        self._is_ready = False
-        self._recent: deque[str] = deque(maxlen=LOG_LINES_MAX)
+        self._cluster = _BareCluster(directory, 1)
+        (self._member,) = self._cluster.members
+        self._member.name = "server"
+        self._member.working_directory = directory
+        self.client_port, self.peer_port = self._member.client_port, self._member.peer_port
+        self.log_path = self._member.log_path
+        self._log_offset = 0
 
     @property
     def endpoint(self) -> str:
@@ -73,34 +71,27 @@ class Server:
 
     @property
     def pid(self) -> int:
-        assert self._process is not None, f"{self.kind.name} is not running"
-        return self._process.pid
+        assert self._member.process is not None, f"{self.kind.name} is not running"
+        return self._member.process.pid
 
     def start(self) -> Server:
-        """Start the server and wait until it is ready. Raises ServerFailed."""
-        assert self._process is None, f"{self.kind.name} is already running as {self.pid}"
+        """Start the server and wait until it is ready. Raises MemberFailed."""
         self.directory.mkdir(parents=True, exist_ok=True)
-        self._started_or_failed.clear()
-        self._is_ready = False
-        self._recent.clear()
-        self._process = subprocess.Popen(
-            [*self.kind.command, *self._arguments(), *self.flags],
-            cwd=self.directory,
-            env=clean_environment(),
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            text=True,
-            errors="replace",
-        )
-        assert self._process.stderr is not None
-        self._reader = threading.Thread(target=self._read_log, args=(self._process.stderr,), daemon=True)
-        self._reader.start()
-        # A process that fails closes its log before it ends.
-        if not (self._started_or_failed.wait(self._ready_seconds_max) and self._is_ready):
+        self._log_offset = self.log_path.stat().st_size if self.log_path.exists() else 0
+        self._cluster.command, self._cluster.flags = self.kind.command, (*self._arguments(), *self.flags)
+        self._cluster.launch(self._member)
+        try:
+            with contextlib.suppress(AssertionError):  # reported below, with the log
+                eventually(lambda: self._is_ready() or not self._member.is_running, self._ready_seconds_max)
+            if not self._is_ready():
+                raise MemberFailed(f"{self.kind.name} did not become ready:\n{self.log_tail()}")
+        except BaseException:
             self.kill()
-            raise ServerFailed(f"{self.kind.name} did not become ready:\n{self.log_tail()}")
+            raise
         return self
+
+    def _is_ready(self) -> bool:
+        return self.ready_line in self.log
 
     def _arguments(self) -> list[str]:
         client, peer = f"http://{self.endpoint}", f"http://127.0.0.1:{self.peer_port}"
@@ -114,61 +105,39 @@ class Server:
             f"--initial-cluster=default={peer}",
         ]
 
-    def _read_log(self, stream: IO[str]) -> None:
-        """Read the log until the process closes it. The end also wakes `start`, if the server has failed."""
-        with stream, self.log_path.open("a") as log:
-            for line in stream:
-                log.write(line)
-                self._recent.append(line)
-                if self.ready_line in line:
-                    self._is_ready = True
-                    self._started_or_failed.set()
-        self._started_or_failed.set()
-
     def stop(self) -> int:
         """Send SIGTERM and return the exit code, which is negative if the signal ended the process."""
-        assert self._process is not None, f"{self.kind.name} is not running"
-        self._process.send_signal(signal.SIGTERM)
-        try:
-            code = self._process.wait(STOP_SECONDS_MAX)
-        except subprocess.TimeoutExpired:
-            self.kill()
-            raise ServerFailed(f"{self.kind.name} ignored SIGTERM:\n{self.log_tail()}") from None
-        self._reap()
-        return code
+        assert self._member.process is not None, f"{self.kind.name} is not running"
+        return self._cluster.stop_member(self._member)
 
     def wait(self, seconds_max: float = STOP_SECONDS_MAX) -> int:
         """Wait until the process ends by itself, and return its exit code."""
-        assert self._process is not None, f"{self.kind.name} is not running"
+        assert self._member.process is not None, f"{self.kind.name} is not running"
         try:
-            code = self._process.wait(seconds_max)
+            return self._member.process.wait(seconds_max)
         except subprocess.TimeoutExpired:
+            raise MemberFailed(f"{self.kind.name} has not ended:\n{self.log_tail()}") from None
+        finally:
             self.kill()
-            raise ServerFailed(f"{self.kind.name} has not ended:\n{self.log_tail()}") from None
-        self._reap()
-        return code
 
     def kill(self) -> None:
         """Send SIGKILL. This does nothing if the process has ended."""
-        if self._process is not None:
-            self._process.kill()
-            self._process.wait(STOP_SECONDS_MAX)
-            self._reap()
+        self._cluster.kill(self._member)
 
     def restart(self) -> Server:
         """Start again on the same directory and ports."""
-        if self._process is not None:
-            self.stop()
+        self._cluster.stop_member(self._member)
         return self.start()
 
-    def _reap(self) -> None:
-        assert self._reader is not None
-        self._reader.join(STOP_SECONDS_MAX)
-        self._process = None
-        self._reader = None
+    @property
+    def log(self) -> str:
+        """The log since the last start."""
+        with self.log_path.open("rb") as file:
+            file.seek(self._log_offset)
+            return file.read().decode(errors="replace")
 
     def log_tail(self, lines: int = 40) -> str:
-        return "".join(list(self._recent)[-lines:])
+        return "".join(self.log.splitlines(keepends=True)[-lines:])
 
     def __enter__(self) -> Server:
         return self.start()

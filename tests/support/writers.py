@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, TypeVar
 import grpc
 
 from etcdpy.proto import rpc_pb2 as pb
+from tests.support.waiting import eventually
 
 from .client import Client
 
@@ -157,10 +158,9 @@ class Writers:
         """Wait until every writer has `more` acknowledged writes, and return the elapsed time."""
         started = time.monotonic()
         goals = [writer.acknowledged + more for writer in self.writers]
-        while any(writer.acknowledged < goal for writer, goal in zip(self.writers, goals, strict=True)):
-            assert not self.failures, self.failures
-            assert time.monotonic() - started < seconds, f"no progress within {seconds} s"
-            time.sleep(0.005)
+        pairs = list(zip(self.writers, goals, strict=True))
+        eventually(lambda: self.failures or all(one.acknowledged >= goal for one, goal in pairs), seconds)
+        assert not self.failures, self.failures
         return time.monotonic() - started
 
     def check(self) -> None:

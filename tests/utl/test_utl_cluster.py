@@ -8,7 +8,8 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client
-from tests.support.quorum import MixedCluster, eventually
+from tests.support.quorum import MixedCluster
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

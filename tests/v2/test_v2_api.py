@@ -20,7 +20,8 @@ from etcdpy.server.extension import Extension
 from etcdpy.v2.extension import encode_entry, store_of
 from etcdpy.v2.http import key_requests
 from etcdpy.v2.store import V2Error
-from tests.support.inprocess import configurations, run, wait_until
+from tests.support.inprocess import configurations, run
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
