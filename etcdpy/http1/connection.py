@@ -403,25 +403,28 @@ class ServerConnection(FlowControl):
         sent = self._written_bytes - unsent
         if not unsent or sent != self._sent_bytes:
             self._sent_bytes, self._progress_at = sent, now
-        return now - self._progress_at >= seconds
+        return now >= self._progress_at + seconds
 
     def tick(self, now: float) -> None:
-        """Enforce the timeouts. Called about once a second."""
+        """Enforce the timeouts. Called about once a second.
+
+        `now` is compared with deadlines, because `now - since` can round to just below a limit.
+        """
         limits = self.limits
         if self.checks_stalls and self.is_stuck(now, limits.stall_seconds):
             self.transport.abort()
         elif self._closed_at is not None:
             if self.unsent_bytes:
                 self._closed_at = now
-            elif now - self._closed_at >= limits.closing_seconds:
+            elif now >= self._closed_at + limits.closing_seconds:
                 self.transport.abort()
         elif self.current is not None:
             read_since = self.current.body.read_since
-            if read_since is not None and now - read_since >= limits.body_seconds:
+            if read_since is not None and now >= read_since + limits.body_seconds:
                 self.current.body.fail(BodyTooSlow("the request body did not arrive in time"))
         elif (
-            now - self._head_since >= limits.head_seconds
+            now >= self._head_since + limits.head_seconds
             if self._head_since is not None
-            else now - self._idle_since >= limits.idle_seconds
+            else now >= self._idle_since + limits.idle_seconds
         ):
             self.transport.abort()

@@ -257,7 +257,7 @@ class Engine(Sender):
         if self._table is not self._usual_table:
             if now >= self._block_deadline:
                 raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "header block was not finished in time")
-            if self._block_deadline == inf and now - self._started_at >= limits.preface_seconds:
+            if self._block_deadline == inf and now >= self._started_at + limits.preface_seconds:
                 raise ConnectionFault(ErrorCode.SETTINGS_TIMEOUT, "no preface in time")
         if now >= self._settings_deadline:
             raise ConnectionFault(ErrorCode.SETTINGS_TIMEOUT, "our SETTINGS were not acknowledged in time")
@@ -278,7 +278,7 @@ class Engine(Sender):
         if self.queued_bytes < limits.stall_bytes_min or progress >= limits.stall_progress_bytes:
             self._progress_at = now
             self._progress_mark = self._dequeued_bytes
-        elif now - self._progress_at >= limits.stall_seconds:
+        elif now >= self._progress_at + limits.stall_seconds:
             raise ConnectionFault(
                 ErrorCode.ENHANCE_YOUR_CALM, f"{self.queued_bytes} bytes are queued, {progress} were read"
             )

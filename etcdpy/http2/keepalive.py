@@ -55,7 +55,7 @@ class Keepalive:
             self._pinged_at = None
         if self._pinged_at is not None or not self._interval_seconds:
             return False
-        if now - received_at < self._interval_seconds:
+        if now < received_at + self._interval_seconds:
             return False
         self._pinged_at = now
         return True
@@ -64,4 +64,4 @@ class Keepalive:
         """Return whether nothing was received for too long after the PING."""
         if self._pinged_at is None or received_at >= self._pinged_at:
             return False
-        return now - self._pinged_at >= self._timeout_seconds
+        return now >= self._pinged_at + self._timeout_seconds

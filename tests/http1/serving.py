@@ -10,6 +10,7 @@ from etcdpy.http1.limits import HttpLimits
 from etcdpy.http1.listening import close_listeners
 from etcdpy.http1.server import HttpServer
 from tests.rpc.listening import Peer
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -24,6 +25,7 @@ class RunningServer:
         self.http = server
         self.errors = errors
         self.url = f"http://127.0.0.1:{port}"
+        self._started_at = server.loop.time()
 
     async def connect(self) -> Peer:
         return await Peer.connect(self.url)
@@ -39,14 +41,19 @@ class RunningServer:
         self.http.tick(asyncio.get_running_loop().time() + seconds)
         await asyncio.sleep(0)
 
-    async def pass_time_until(self, condition: Callable[[], object], seconds: float) -> None:
-        """Call `pass_time` until the condition holds.
+    async def tick_after_start(self, seconds: float) -> None:
+        """Run the timeouts at a fixed time. Longer ones cannot have expired, however slowly the test runs."""
+        self.http.tick(self._started_at + seconds)
+        await asyncio.sleep(0)
 
-        The server may not have received the client's data yet.
-        """
-        while not condition():
-            await self.pass_time(seconds)
-            await asyncio.sleep(0.001)
+    async def pass_time_until(self, condition: Callable[[], object], seconds: float) -> None:
+        """Pass time until the condition holds. The server may not have received the client's data yet."""
+
+        def holds_after_a_tick() -> object:
+            self.http.tick(self.http.loop.time() + seconds)
+            return condition()
+
+        await wait_until(holds_after_a_tick)
 
 
 @asynccontextmanager

@@ -11,7 +11,7 @@ import pytest
 
 from etcdpy.http1.messages import Body, BodyError, BodyTooLarge, Response
 from tests.http1.serving import body_of, get, post, serving
-from tests.rpc.listening import on_both_loops
+from tests.rpc.listening import on_both_loops, run_with_timeout
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -232,7 +232,7 @@ async def test_slow_heads_and_idle_connections_time_out() -> None:
         await kept.http_request(get())
         await wait_until(lambda: len(server.http.connections) == 2)
         limits = server.http.limits
-        await server.pass_time(limits.head_seconds - 1)
+        await server.tick_after_start(limits.head_seconds - 1)
         assert len(server.http.connections) == 2
         await server.pass_time_until(lambda: len(server.http.connections) == 1, limits.head_seconds)
         assert await slow.read_to_end() == b""
@@ -241,13 +241,40 @@ async def test_slow_heads_and_idle_connections_time_out() -> None:
         assert await kept.read_to_end() == b""
 
 
+class StoppedClockLoop(asyncio.SelectorEventLoop):
+    """An event loop whose clock shows a time at which adding and subtracting a timeout rounds down."""
+
+    def time(self) -> float:
+        return 1000.004
+
+
+@pytest.mark.parametrize(
+    ("sent", "limit"), [(get(), "idle_seconds"), (get() + get()[:-2], "head_seconds")], ids=["idle", "head"]
+)
+def test_timeout_expires_exactly_at_its_deadline(sent: bytes, limit: str) -> None:
+    """The clock of uvloop counts milliseconds, so it often stands still between an event and a tick."""
+
+    async def scenario() -> None:
+        async with serving(echo) as server:
+            now, seconds = server.http.loop.time(), getattr(server.http.limits, limit)
+            assert (now + seconds) - now < seconds
+            peer = await server.connect()
+            await peer.http_request(sent)
+            await server.pass_time(seconds)
+            assert all(one.transport.is_closing() for one in server.http.connections)
+            assert await peer.read_to_end() == b""
+
+    with asyncio.Runner(loop_factory=StoppedClockLoop) as runner:
+        runner.run(run_with_timeout(scenario()))
+
+
 @on_both_loops
 async def test_slow_body_gets_408() -> None:
     async with serving(echo, body_seconds=20.0) as server:
         peer = await server.connect()
         peer.write(post(b"", path="/a").replace(b"Length: 0", b"Length: 9") + b"part")
         await wait_until(lambda: server.http.tasks)
-        await server.pass_time(server.http.limits.body_seconds - 1)
+        await server.tick_after_start(server.http.limits.body_seconds - 1)
         assert server.http.tasks
         await server.pass_time_until(lambda: not server.http.tasks, server.http.limits.body_seconds + 1)
         assert (await peer.read_to_end()).startswith(b"HTTP/1.1 408 Request Timeout\r\n")
@@ -344,11 +371,11 @@ async def test_client_that_does_not_read_is_disconnected() -> None:
             await wait_until(lambda: connection.unsent_bytes > MIB)
             await asyncio.sleep(0.05)
             assert connection.unsent_bytes < 9 * MIB, "more than one response is buffered"
-            await server.pass_time(1.0)
-            await server.pass_time(server.http.limits.stall_seconds)
+            stall_seconds = server.http.limits.stall_seconds
+            await server.tick_after_start(1.0)
+            await server.tick_after_start(stall_seconds - 1)
             assert server.http.connections
-            await server.pass_time(server.http.limits.stall_seconds + 2)
-            await wait_until(lambda: not server.http.connections)
+            await server.pass_time_until(lambda: not server.http.connections, stall_seconds + 1)
 
 
 @on_both_loops
@@ -360,8 +387,8 @@ async def test_connections_are_closed_when_too_many_bytes_are_unsent() -> None:
         await wait_until(lambda: sum(one.unsent_bytes > MIB for one in server.http.connections) == 6)
         await asyncio.sleep(0.05)
         await server.pass_time(1.0)
-        await server.pass_time(2.0 + server.http.limits.closing_seconds)
-        await wait_until(lambda: len(server.http.connections) < 6)
+        seconds = 2.0 + server.http.limits.closing_seconds
+        await server.pass_time_until(lambda: len(server.http.connections) < 6, seconds)
         assert sum(one.unsent_bytes for one in server.http.connections) <= 20 * MIB
         for raw in clients:
             raw.close()

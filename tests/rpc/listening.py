@@ -43,10 +43,10 @@ WATCH = "/etcdserverpb.Watch/Watch"
 def run_on(loop_name: str, main: Callable[[], Coroutine[Any, Any, None]]) -> None:
     """Run a coroutine on the named kind of event loop, and close the connections it leaves open."""
     with asyncio.Runner(loop_factory=LOOPS[loop_name]) as runner:
-        runner.run(_run_with_timeout(main()))
+        runner.run(run_with_timeout(main()))
 
 
-async def _run_with_timeout(main: Coroutine[Any, Any, None]) -> None:
+async def run_with_timeout(main: Coroutine[Any, Any, None]) -> None:
     try:
         async with asyncio.timeout(TIMEOUT_S):
             await main

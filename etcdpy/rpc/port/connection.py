@@ -227,14 +227,14 @@ class Connection(asyncio.Protocol):
     def tick(self, now: float) -> None:
         """Check timeouts: of the engine, of the first bytes, and of closing."""
         if self._closed_at is not None:
-            if now - self._closed_at >= self._port.limits.closing_seconds:
+            if now >= self._closed_at + self._port.limits.closing_seconds:
                 self._transport.abort()
         elif self._engine is not None:
             self._is_in_engine = True
             self._engine.tick(now)
             self._is_in_engine = False
             self.flush()
-        elif now - self._opened_at >= self._port.http2_limits.preface_seconds:
+        elif now >= self._opened_at + self._port.http2_limits.preface_seconds:
             self._transport.abort()
 
     def shutdown(self) -> None:

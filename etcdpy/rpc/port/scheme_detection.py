@@ -61,7 +61,7 @@ class UndecidedConnection(asyncio.Protocol):
 
     def tick(self, now: float) -> None:
         """Close a connection that stays silent."""
-        if now - self._opened_at >= self._port.http2_limits.preface_seconds:
+        if now >= self._opened_at + self._port.http2_limits.preface_seconds:
             self.abort()
 
     def shutdown(self) -> None:

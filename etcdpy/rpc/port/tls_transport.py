@@ -249,10 +249,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     def tick(self, now: float) -> None:
         """Check the timeouts of the handshake and of closing."""
         limits = self._listener.port.limits
-        if self._closed_at is None and now - self._opened_at >= limits.handshake_seconds:
+        if self._closed_at is None and now >= self._opened_at + limits.handshake_seconds:
             self._reject("TLS handshake was not finished in time")
             self._raw.abort()
-        elif self._closed_at is not None and now - self._closed_at >= limits.closing_seconds:
+        elif self._closed_at is not None and now >= self._closed_at + limits.closing_seconds:
             self._raw.abort()
 
     def shutdown(self) -> None:
