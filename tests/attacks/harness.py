@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
-import time
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -29,7 +28,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-# Longest permitted call of another client. It is generous, because the machine may be busy.
+# Processor time that the server's event loop may use during one call of another client. Unlike the duration
+# of the call, it does not grow when the machine is busy.
 WAIT_SECONDS_MAX = 2.0
 RECOVERY_SECONDS_MAX = 30.0
 # Calls that the other client makes at least, because some attacks take effect only after they were sent.
@@ -37,12 +37,20 @@ BACKGROUND_CALLS_MIN = 100
 READ_TRANSACTIONS = "etcd_mvcc_db_open_read_transactions"
 
 
+def main_thread_seconds(pid: int) -> float:
+    """Return the processor time that the main thread of a process has used."""
+    fields = Path(f"/proc/{pid}/task/{pid}/stat").read_text().rpartition(")")[2].split()
+    user, system = fields[11:13]
+    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+
+
 class BackgroundClient(threading.Thread):
     """A client that continuously writes and reads one key, and records errors and the slowest call."""
 
-    def __init__(self, endpoint: str) -> None:
+    def __init__(self, server: Server) -> None:
         super().__init__(daemon=True)
-        self._endpoint = endpoint
+        self._endpoint = server.endpoint
+        self._pid = server.pid
         self._ended = threading.Event()
         self._has_enough_calls = threading.Event()
         self.calls = 0
@@ -52,7 +60,7 @@ class BackgroundClient(threading.Thread):
     def run(self) -> None:
         with Client(self._endpoint) as client:
             while not self._ended.is_set():
-                began = time.monotonic()
+                began = main_thread_seconds(self._pid)
                 value = b"%d" % self.calls
                 try:
                     client.put(b"background_client", value)
@@ -61,7 +69,7 @@ class BackgroundClient(threading.Thread):
                     self.errors.append(str(error))
                     self._has_enough_calls.set()
                     return
-                self.slowest_s = max(self.slowest_s, time.monotonic() - began)
+                self.slowest_s = max(self.slowest_s, main_thread_seconds(self._pid) - began)
                 self.calls += 1
                 if self.calls >= BACKGROUND_CALLS_MIN:
                     self._has_enough_calls.set()
@@ -102,7 +110,7 @@ class AttackedServer:
     @contextmanager
     def background_client(self) -> Iterator[None]:
         """Run another client during the block; fail if it was disturbed."""
-        client = BackgroundClient(self.server.endpoint)
+        client = BackgroundClient(self.server)
         client.start()
         yield
         client.check()

@@ -46,7 +46,9 @@ def test_compares_over_ranges(under_attack: AttackedServer, compared: str, write
 @pytest.mark.parametrize("writes", [False, True])
 @pytest.mark.parametrize("order", ["NONE", "DESCEND"])
 def test_unread_large_ranges(under_attack: AttackedServer, writes: bool, order: str) -> None:
-    under_attack.fill(20_000, 5000)
+    keys, value_bytes = 20_000, 5000
+    under_attack.fill(keys, value_bytes)
+    before = under_attack.memory_bytes
     everything = pb.RangeRequest(key=b"k/", range_end=b"k0", sort_order=order)
     txn = pb.TxnRequest(success=[pb.RequestOp(request_range=everything)] * 10)
     if writes:
@@ -57,5 +59,7 @@ def test_unread_large_ranges(under_attack: AttackedServer, writes: bool, order: 
             with under_attack.background_client():
                 peer.send_request(TXN, txn.SerializeToString())
                 await wait_for_responses(peer, 1)
+            # The response has ten times the data. The server may hold some pages of it, but no whole range.
+            assert under_attack.memory_bytes - before < keys * value_bytes // 2
 
     run(attack)

@@ -10,7 +10,7 @@ import pytest
 
 from etcdpy.lease import NotPrimary
 from etcdpy.proto import rpc_pb2 as pb
-from tests.support.inprocess import cluster, leader_of, run
+from tests.support.inprocess import cluster, leader_of, put, run
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -53,17 +53,20 @@ def test_remaining_ttl_is_replicated_if_the_feature_gate_is_on(tmp_path: Path, g
         async with cluster(tmp_path, feature_gates=f"LeaseCheckpoint={str(gate).lower()}") as servers:
             leader = leader_of(servers)
             assert leader is not None
+            started = time.monotonic()
             await grant(leader)
             await wait_until(lambda: all(remaining(server) == 0 for server in servers))
             now = time.monotonic()
             leader.member.state.lessor.expired(now)  # starts to measure
             pass_time(leader)
+            # A checkpoint would be in the log before this write.
+            await put(leader, b"after", b"the checkpoint")
+            await wait_until(lambda: all(server.member.state.store.revision == 2 for server in servers))
             if not gate:
-                await wait_until(lambda: len({server.member.applied_index for server in servers}) == 1)
                 assert [remaining(server) for server in servers] == [0, 0, 0]
                 return
-            await wait_until(lambda: all(remaining(server) for server in servers))
-            assert all(TTL_S - LATER_S - 2 <= remaining(server) <= TTL_S - LATER_S for server in servers)
+            least = TTL_S - LATER_S - (time.monotonic() - started) - 1
+            assert all(least <= remaining(server) <= TTL_S - LATER_S for server in servers)
 
             handed_over = asyncio.get_running_loop().create_future()
             target = next(server for server in servers if server is not leader)

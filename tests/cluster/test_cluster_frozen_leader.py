@@ -1,49 +1,51 @@
-"""A leader that is frozen (SIGSTOP) and resumed does not revoke leases that the new leader has renewed."""
+"""A leader that is frozen (SIGSTOP) and resumed does not revoke leases that have expired only in its view.
+
+`tests/server/test_frozen_leader.py` tests the same with renewals, on the simulated clock.
+"""
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.client import Client, prefix
+from etcdpy.proto import rpc_pb2 as pb
+from tests.support.client import Client
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from etcdpy.testing.cluster import Cluster
 
 pytestmark = pytest.mark.cluster
 
-LEASES, TTL_S = 10, 2
-# Longer than the TTL of the leases and than an election.
-FROZEN_S = 2 * TTL_S
-# Enough time for a revocation by the resumed leader to take effect.
-AFTERWARDS_S = 1.5
+LEASES = range(1, 11)
+SHORT_TTL_S, LONG_TTL_S = 2, 600
 
 
-def keep_alive(client: Client, leases: list[int], seconds: float) -> None:
-    """Renew all leases repeatedly, with some writes in between."""
-    until = time.monotonic() + seconds
-    while time.monotonic() < until:
-        for lease in leases:
-            assert client.keep_alive_once(lease) == TTL_S
-            client.put("load", "x" * 1000)
+def lease_ids(client: Client) -> list[int]:
+    return sorted(lease.ID for lease in client.ask(pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse).leases)
 
 
-def test_renewed_leases_survive_a_frozen_leader(etcd_cluster: Cluster) -> None:
+def test_live_leases_survive_a_frozen_leader(etcd_cluster: Cluster) -> None:
+    """The leases are granted again with a long TTL, so that they need no renewals that could come late."""
     leader = etcd_cluster.leader()
-    with Client([member.endpoint for member in etcd_cluster.members if member is not leader]) as client:
-        leases = [client.grant(TTL_S) for _ in range(LEASES)]
-        for lease in leases:
-            client.put(f"kept/{lease}", "", lease=lease)
+    follower = next(member for member in etcd_cluster.members if member is not leader)
+    with Client(follower.endpoint) as client, Client(leader.endpoint) as former:
+        for lease in LEASES:
+            client.call(pb.LeaseGrantRequest(ID=lease, TTL=SHORT_TTL_S))
         etcd_cluster.pause(leader)
         try:
-            keep_alive(client, leases, FROZEN_S)
+            # A new leader has expired them, so their deadlines at the frozen one have passed too.
+            eventually(lambda: not lease_ids(client))
+            for lease in LEASES:
+                client.call(pb.LeaseGrantRequest(ID=lease, TTL=LONG_TTL_S))
         finally:
             etcd_cluster.resume(leader)
-        with Client([leader.endpoint]) as resumed:
-            # The former leader has to forward these requests to the new one.
-            assert resumed.keep_alive_once(leases[0]) == TTL_S
-            assert resumed.time_to_live(leases[0]).ttl > 0
-        keep_alive(client, leases, AFTERWARDS_S)
-        assert client.get(prefix("kept/")).count == LEASES
+        # The former leader has to forward these requests to the new one.
+        assert getattr(former.keep_alive(LEASES[0]), "TTL", 0) == LONG_TTL_S
+        # Revocations that it has forwarded would be in the log before this write.
+        eventually(lambda: former.put(b"resumed"))
+        assert (
+            former.ask(pb.LeaseTimeToLiveRequest(ID=LEASES[0]), pb.LeaseTimeToLiveResponse).TTL > SHORT_TTL_S
+        )
+        assert lease_ids(former) == list(LEASES)

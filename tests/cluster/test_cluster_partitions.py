@@ -1,5 +1,6 @@
 """Partitions between members in one process, made by blocking traffic in their peer transports.
 
+Tests that something does not happen for a while run on the simulated clock.
 The expected behaviour is that of the Raft thesis, sections 4.2.3, 6.2, 6.4 and 9.6.
 """
 
@@ -8,8 +9,11 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
+import pytest
+
 from etcdpy.proto import rpc_pb2 as pb
-from tests.support.inprocess import ELECTION_MS, cluster, cut, isolate, leader_of, put, read, run
+from tests.server.three_members import ThreeMembers
+from tests.support.inprocess import cluster, cut, isolate, leader_of, put, read, run
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -17,27 +21,25 @@ if TYPE_CHECKING:
 
     from etcdpy.server.proposals import Result
 
+# A member without a leader campaigns at least once in two election timeouts.
+CAMPAIGNS = 5
 
-def test_isolated_member_does_not_depose_the_leader(tmp_path: Path) -> None:
+
+@pytest.mark.patches
+def test_isolated_member_does_not_depose_the_leader() -> None:
     """Thesis 9.6: with pre-vote a member that cannot reach a quorum does not raise its term."""
-
-    async def scenario() -> None:
-        async with cluster(tmp_path) as servers:
-            leader = leader_of(servers)
-            assert leader is not None
-            term = leader.member.raft_term
-            alone = next(server for server in servers if server is not leader)
-            isolate(servers, alone)
-            await wait_until(lambda: alone.member.leader_id == 0)
-            await asyncio.sleep(4 * ELECTION_MS / 1000)  # enough for several campaigns
-            assert alone.member.raft_term == term
-            await put(leader, b"a", b"meanwhile")
-            isolate(servers, alone, heal=True)
-            await wait_until(lambda: alone.member.leader_id == leader.member.member_id)
-            assert await read(alone, b"a") == b"meanwhile"
-            assert (leader_of(servers), leader.member.raft_term) == (leader, term)
-
-    run(scenario())
+    members = ThreeMembers()
+    leader = members.elect()
+    term = leader.member.raft_term
+    alone, other = members.others(leader)
+    members.disconnect(alone, leader, other)
+    members.run_until(lambda: alone.member.leader_id == 0)
+    members.run_for(CAMPAIGNS * 2 * alone.member.config.election_timeout_ms / 1000)
+    assert alone.member.raft_term == term
+    members.propose(leader, "put", pb.PutRequest(key=b"a"))
+    members.reconnect()
+    members.run_until(lambda: bool(alone.member.state.store.range(b"a").kvs))
+    assert (members.leader(), leader.member.raft_term) == (leader, term)
 
 
 def test_leader_without_a_quorum_steps_down(tmp_path: Path) -> None:
@@ -68,22 +70,19 @@ def test_leader_without_a_quorum_steps_down(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_members_with_a_leader_do_not_vote_for_another_one(tmp_path: Path) -> None:
+@pytest.mark.patches
+def test_members_with_a_leader_do_not_vote_for_another_one() -> None:
     """Thesis 4.2.3: a member that is disconnected only from the leader gets no votes from the others."""
-
-    async def scenario() -> None:
-        async with cluster(tmp_path) as servers:
-            leader = leader_of(servers)
-            assert leader is not None
-            half_cut = next(server for server in servers if server is not leader)
-            term = leader.member.raft_term
-            cut(leader, half_cut)
-            await wait_until(lambda: half_cut.member.leader_id == 0)
-            await asyncio.sleep(3 * ELECTION_MS / 1000)
-            assert (leader.member.is_leader, leader.member.raft_term) == (True, term)
-            assert (await put(leader, b"a", b"x")).error is None
-
-    run(scenario())
+    members = ThreeMembers()
+    leader = members.elect()
+    members.run_for(1.0)  # until the logs are equal, because a member with a shorter log gets no votes anyway
+    term = leader.member.raft_term
+    half_cut, _ = members.others(leader)
+    members.disconnect(half_cut, leader)
+    members.run_until(lambda: half_cut.member.leader_id == 0)
+    members.run_for(CAMPAIGNS * 2 * half_cut.member.config.election_timeout_ms / 1000)
+    assert (leader.member.is_leader, leader.member.raft_term) == (True, term)
+    members.propose(leader, "put", pb.PutRequest(key=b"a"))
 
 
 def test_three_of_five_members_continue(tmp_path: Path) -> None:

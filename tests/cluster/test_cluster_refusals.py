@@ -6,14 +6,19 @@ import asyncio
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
 
+import pytest
+
 from etcdpy.embed import start
 from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.rpc.grpc.errors import to_rpc_error
+from etcdpy.server.background import tasks
 from etcdpy.server.downgrade import Downgrades
 from etcdpy.server.errors import Stopped
+from tests.server.three_members import TICK_S, ThreeMembers
 from tests.support.client import Client, Refusal
-from tests.support.inprocess import cluster, configurations, cut, isolate, leader_of, put, run
+from tests.support.inprocess import cluster, configurations, put, run
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -42,45 +47,40 @@ class ReconnectedPeers:
         return False
 
 
-async def write_during_a_lost_connection(directory: Path) -> Result:
-    async with cluster(directory) as servers:
-        leader = leader_of(servers)
-        assert leader is not None
-        follower = next(server for server in servers if server is not leader)
-        member = follower.member
-        member.connections = ReconnectedPeers(member.clock() + 0.1)
-        cut(follower, leader)
-        writing = asyncio.ensure_future(put(follower, b"k", b"v"))
-        await asyncio.sleep(0.1)  # less than an election timeout, so the leader stays the same
-        cut(follower, leader, heal=True)
-        return await writing
+def write_during_a_lost_connection() -> Result:
+    members = ThreeMembers()
+    leader = members.elect()
+    members.run_for(3 * leader.member.config.election_timeout_ms / 1000)  # else the election is the reason
+    follower, _ = members.others(leader)
+    follower.member.connections = ReconnectedPeers(follower.member.clock() + TICK_S)
+    members.disconnect(follower, leader)
+    results: list[Result] = []
+    follower.member.propose("put", pb.PutRequest(key=b"k").SerializeToString(), results.append)
+    members.run_for(TICK_S)
+    members.reconnect()
+    members.run_until(lambda: bool(results))
+    return results[0]
 
 
-async def transfer_leadership_to_an_isolated_member(directory: Path) -> Result:
-    async with cluster(directory) as servers:
-        leader = leader_of(servers)
-        assert leader is not None
-        alone = next(server for server in servers if server is not leader)
-        isolate(servers, alone)
-        completed: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        leader.api.move_leader(alone.member.member_id, completed.set_result)
-        return await completed
+def transfer_leadership_to_an_isolated_member() -> Result:
+    members = ThreeMembers()
+    leader = members.elect()
+    alone, other = members.others(leader)
+    members.run_for(1.0)
+    members.disconnect(alone, leader, other)
+    results: list[Result] = []
+    leader.api.move_leader(alone.member.member_id, results.append)
+    members.run_until(lambda: bool(results))
+    return results[0]
 
 
-def test_timeouts_name_their_reason(tmp_path: Path) -> None:
-    """Both requests take the request timeout, so they run at the same time."""
-
-    async def scenario() -> None:
-        write, transfer = await asyncio.gather(
-            write_during_a_lost_connection(tmp_path / "write"),
-            transfer_leadership_to_an_isolated_member(tmp_path / "transfer"),
-        )
-        assert write.error is not None
-        assert to_rpc_error(write.error).message == CONNECTION_LOST
-        assert transfer.error is not None
-        assert to_rpc_error(transfer.error).message == TRANSFER
-
-    run(scenario())
+@pytest.mark.patches
+def test_timeouts_name_their_reason() -> None:
+    write, transfer = write_during_a_lost_connection(), transfer_leadership_to_an_isolated_member()
+    assert write.error is not None
+    assert to_rpc_error(write.error).message == CONNECTION_LOST
+    assert transfer.error is not None
+    assert to_rpc_error(transfer.error).message == TRANSFER
 
 
 def refused_writes(server: embed.Server) -> list[Message | Refusal]:
@@ -93,22 +93,15 @@ def refused_writes(server: embed.Server) -> list[Message | Refusal]:
             pb.LeaseGrantRequest(TTL=9),
             pb.LeaseRevokeRequest(ID=9),
         ]
-        return [refused_while_overloaded(server, client, request) for request in requests]
+        return [client.outcome(request) for request in requests]
 
 
-def refused_while_overloaded(server: embed.Server, client: Client, request: Message) -> Message | Refusal:
-    """Repeat the request, because the member resets `is_overloaded` from time to time."""
-    for _ in range(5):
-        server.member.is_overloaded = True
-        answer = client.outcome(request)
-        if answer == TOO_MANY:
-            break
-    return answer
-
-
-def test_overloaded_member_refuses_writes(tmp_path: Path) -> None:
+@pytest.mark.patches
+def test_overloaded_member_refuses_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         async with cluster(tmp_path, size=1) as servers:
+            monkeypatch.setattr(tasks, "OVERLOAD_OPERATIONS", -1)
+            await wait_until(lambda: servers[0].member.is_overloaded)
             refused = await asyncio.to_thread(refused_writes, servers[0])
             assert refused == [TOO_MANY] * 6
 

@@ -6,8 +6,7 @@ errors.
 
 from __future__ import annotations
 
-import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
@@ -30,11 +29,10 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.cluster
 
-ELECTION_S = 0.5
 FLAGS = ("--election-timeout=500", "--heartbeat-interval=50")
 """With this election timeout, requests time out after six seconds."""
-
-ATTEMPTS_MAX = 4
+WRITES_MAX = 500
+"""Writes that wait at the same time, each in a thread."""
 
 PUT = pb.PutRequest(key=b"k", value=b"v")
 READ = pb.RangeRequest(key=b"k")
@@ -117,47 +115,37 @@ def leader_transfer_fails(cluster: MixedCluster, _: Kind) -> list[object]:
         try:
             transfer = pool.submit(call_without_library, leader, path, move, ("grpc-timeout", "1500m"))
             write: Message | Refusal = PUT
-            deadline = time.monotonic() + 2 * ELECTION_S
-            while time.monotonic() < deadline and write != DROPPED:
+            while not transfer.done() and write != DROPPED:
                 write = client.outcome(PUT)
             return [error_of_follower, write, transfer.result()]
         finally:
             cluster.resume(hanging)
 
 
-def leader_hangs(cluster: MixedCluster, kind: Kind) -> list[object]:
-    """Return the results of a read and of writes that were sent to a hanging leader.
-
-    etcd fails the read when it detects a new leader. It also retries every 500 ms, and sometimes the new
-    leader responds to the retry first. In this case, repeat the scenario.
-    """
-    results = hang_leader(cluster)
-    for _ in range(ATTEMPTS_MAX - 1):
-        if kind.name == "etcdpy" or isinstance(results[0], Refusal):
-            break
-        results = hang_leader(cluster)
-    return results
-
-
-def hang_leader(cluster: MixedCluster) -> list[object]:
+def leader_hangs(cluster: MixedCluster, _: Kind) -> list[object]:
     """Send a read and writes to followers whose leader hangs.
 
     Writes shortly before the next election fail with `LEADER_FAILED`. In etcd, only the new leader returns
-    this error.
+    this error. The time of the election is random, so writes are sent until it has happened.
     """
     leader = cluster.leader()
     followers = [member for member in cluster.members if member is not leader]
     with ExitStack() as stack:
         clients = [stack.enter_context(Client(follower.endpoint)) for follower in followers]
-        pool = stack.enter_context(ThreadPoolExecutor(5))
+        pool = stack.enter_context(ThreadPoolExecutor(WRITES_MAX + 1))
+        leader_id = cluster.id_of(leader)
+        writing: list[Future[Message | Refusal]] = []
+
+        def write_and_find_a_new_leader() -> bool:
+            writing.extend(pool.submit(client.outcome, PUT) for client in clients)
+            return clients[0].ask(pb.StatusRequest(), pb.StatusResponse).leader not in (0, leader_id)
+
         for client in clients:
             client.call(READ)
         cluster.pause(leader)
         try:
             reading = pool.submit(clients[0].outcome, READ)
-            writing = [pool.submit(client.outcome, PUT) for client in clients]
-            time.sleep(0.9 * ELECTION_S)
-            writing += [pool.submit(client.outcome, PUT) for client in clients]
+            eventually(write_and_find_a_new_leader)
             writes = [future.result() for future in writing]
             return [reading.result(), LEADER_FAILED if LEADER_FAILED in writes else writes]
         finally:
@@ -219,7 +207,9 @@ def test_errors_without_a_leader(reference: Kind, candidate: Kind, tmp_path: Pat
     assert theirs[0][2] in (TRANSFER, DEADLINE_OF_ETCD)
     # etcdpy keeps the write until there is a leader, and uses gRPC's text for an exceeded deadline.
     assert (ours[0][0], type(ours[0][1]), ours[0][2]) == (NOT_LEADER, pb.PutResponse, DEADLINE)
-    assert theirs[1] == [LEADER_CHANGED, LEADER_FAILED]
+    # etcd fails the read when it detects a new leader, unless that leader has answered a retry before.
+    assert theirs[1][0] == LEADER_CHANGED or isinstance(theirs[1][0], pb.RangeResponse)
+    assert theirs[1][1] == LEADER_FAILED
     # The followers of etcdpy repeat the read at the new leader.
     assert isinstance(ours[1][0], pb.RangeResponse)
     assert ours[1][1] == LEADER_FAILED

@@ -95,7 +95,8 @@ def test_users_and_tokens_are_valid_on_both_kinds(
                 assert common_outcome(clients, pb.PutRequest(key=b"other")) == DENIED
                 assert common_outcome(clients, pb.RangeRequest(key=b"ann/", range_end=b"\0")) == DENIED
                 for number, client in enumerate(clients):
-                    assert client.range(b"ann/", b"ann0").count >= 0
+                    # Ann has written one key through each member so far.
+                    assert client.range(b"ann/", b"ann0").count == (number if name == "ann" else len(clients))
                     client.put(b"bob" if name == "bob" else b"ann/%d" % number)
                 common_outcome(clients, pb.AuthUserGetRequest(name=name))
                 assert common_outcome(clients, pb.AuthUserListRequest()) == DENIED

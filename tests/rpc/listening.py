@@ -104,14 +104,17 @@ async def client_port(
     log: LogRecorder | None = None,
     limits: PortLimits | None = None,
     member: FakeMember | None = None,
+    has_timers: bool = True,
     **settings: Any,
 ) -> AsyncIterator[Listeners]:
-    """Run the client port of a fake member."""
+    """Run the client port of a fake member. Without timers, only `port.tick` checks the timeouts."""
     listen = tuple(Url(url) for url in urls or ("http://127.0.0.1:0",))
     config = Config(data_dir=data_dir, listen_client_urls=listen, **settings)
     fake: Any = member or port_member()
     recorder: Any = log or LogRecorder()
     listeners = member_listeners(config, fake, recorder, limits)
+    if not has_timers:
+        listeners.every = lambda interval_s, action: None  # type: ignore[method-assign]
     try:
         await listeners.bind()
         await listeners.start()

@@ -14,6 +14,7 @@ from etcdpy.http2 import PREFACE, ErrorCode
 from etcdpy.rpc.port.port import PortLimits
 from tests.http2 import wire
 from tests.rpc.listening import (
+    TIMEOUT_S,
     GrpcPeer,
     LogRecorder,
     Peer,
@@ -28,6 +29,13 @@ if TYPE_CHECKING:
 
 GET_VERSION = b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n"
 GET_HEALTH = b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n"
+STOP_GRACE_S = "etcdpy.rpc.port.listeners.STOP_GRACE_S"
+
+
+@pytest.fixture
+def endless_grace(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a shutdown that waits for its grace period outlast the test's timeout."""
+    monkeypatch.setattr(STOP_GRACE_S, 2 * TIMEOUT_S)
 
 
 @on_both_loops
@@ -108,15 +116,14 @@ async def test_half_closed_http1_client_gets_its_response(tmp_path: Path) -> Non
 
 @on_both_loops
 async def test_disconnected_client_is_removed_at_once(tmp_path: Path) -> None:
-    async with client_port(tmp_path) as listeners:
+    async with client_port(tmp_path, has_timers=False) as listeners:
         for requests in (0, 1, 3):
             peer = await Peer.connect(listeners.urls[0])
             for _ in range(requests):
                 await peer.http_request()
-            began = listeners.port.loop.time()
+            await wait_until(lambda: listeners.port.connections)
             peer.close()
             await wait_until(lambda: not listeners.port.connections)
-            assert listeners.port.loop.time() - began < 0.5
 
 
 @on_both_loops
@@ -185,10 +192,10 @@ async def test_http2_protocol_error_is_answered_with_goaway(tmp_path: Path) -> N
         assert not listeners.port.connections
 
 
+@pytest.mark.usefixtures("endless_grace")
 @on_both_loops
 async def test_shutdown_ends_idle_and_streaming_connections_at_once(tmp_path: Path) -> None:
-    loop = asyncio.get_running_loop()
-    async with client_port(tmp_path) as listeners:
+    async with client_port(tmp_path, has_timers=False) as listeners:
         (url,) = listeners.urls
         undecided, idle, http = [await Peer.connect(url) for _ in range(3)]
         idle.write(PREFACE[:5])
@@ -198,15 +205,14 @@ async def test_shutdown_ends_idle_and_streaming_connections_at_once(tmp_path: Pa
         stream_id = watching.open_stream("/etcdserverpb.Watch/Watch")
         await watching.call()
         ended = asyncio.ensure_future(watching.until_closed())
-        began = loop.time()
         await listeners.stop()
-        assert loop.time() - began < 0.9
         assert await ended == (0, b"")
         assert watching.responses[stream_id].status == (14, "etcdserver: server stopped")
         for peer in (undecided, idle, http):
             assert await peer.read_to_end() == b""
 
 
+@pytest.mark.usefixtures("endless_grace")
 @on_both_loops
 async def test_shutdown_waits_for_running_calls(tmp_path: Path) -> None:
     member = port_member()
@@ -230,18 +236,18 @@ async def test_shutdown_waits_for_running_calls(tmp_path: Path) -> None:
 
 
 @on_both_loops
-async def test_shutdown_aborts_calls_after_the_grace_period(tmp_path: Path) -> None:
+async def test_shutdown_aborts_calls_after_the_grace_period(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(STOP_GRACE_S, 0.01)
     member = port_member()
     member.delays_responses = True
-    loop = asyncio.get_running_loop()
     async with client_port(tmp_path, member=member) as listeners:
         grpc = await GrpcPeer.connect(listeners.urls[0])
         grpc.send_preface()
         grpc.send_request("/etcdserverpb.Lease/LeaseRevoke", b"")
         await wait_until(lambda: member.delayed)
-        began = loop.time()
         await listeners.stop()
-        assert 0.9 < loop.time() - began < 3.0
         assert not listeners.port.connections
         member.release()
 

@@ -29,6 +29,7 @@ class ThreeMembers:
         simulator = Simulator(1, 3)
         simulator.world.lazy = 0.0
         self.clock, network = simulator.clock, simulator.network
+        self._network = network
         network.loss = network.repeat = network.jitter_s = network.slow = 0.0
         network.delay_s = 0.001
         network.deliver = self._deliver
@@ -47,6 +48,21 @@ class ThreeMembers:
         else:
             process.member.step(message)
             process.run_pending()
+
+    def disconnect(self, process: Process, *others: Process) -> None:
+        """Drop all messages between a member and the others. This replaces earlier cuts."""
+        pairs = [(process.member.member_id, other.member.member_id) for other in others]
+        self._network.cut([*pairs, *((to, sender) for sender, to in pairs)])
+
+    def reconnect(self) -> None:
+        self._network.cut([])
+
+    def others(self, process: Process) -> list[Process]:
+        return [one for one in self.processes if one is not process]
+
+    def run_for(self, seconds: float) -> None:
+        until = self.clock.now + seconds
+        self.run_until(lambda: self.clock.now >= until)
 
     def tick(self, process: Process) -> None:
         process.raft_loop.tick()

@@ -50,7 +50,12 @@ def configurations(directory: Path, size: int, **settings: Any) -> list[Config]:
 
 @asynccontextmanager
 async def cluster(directory: Path, size: int = 3, **settings: Any) -> AsyncIterator[Servers]:
-    configs = configurations(directory, size, **settings)
+    """Run a cluster that has a leader.
+
+    The members share the event loop, so a busy processor delays all of them and causes no election. A slow
+    fsync would, because it holds back the heartbeats of one member. It is therefore off by default.
+    """
+    configs = configurations(directory, size, **{"unsafe_no_fsync": True, **settings})
     async with AsyncExitStack() as stack:
         starts = (embed.start(config, Logger.silent()) for config in configs)
         servers = list(await asyncio.gather(*starts))
