@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
@@ -21,7 +22,7 @@ from tests.auth.conftest import (
     make_user,
 )
 from tests.support.client import Client, Refusal
-from tests.support.inprocess import cluster, isolate, leader_of, run
+from tests.support.inprocess import Servers, cluster, isolate, leader_of, run
 from tests.support.quorum import MixedCluster
 from tests.support.server import Server
 from tests.support.waiting import eventually, wait_until
@@ -148,15 +149,18 @@ def test_lagging_member_receives_users_with_the_snapshot(tmp_path: Path) -> None
 def test_leases_expire_while_auth_is_enabled(tmp_path: Path) -> None:
     """The revocation is proposed by the member itself, without a user's request."""
 
-    def attach(root: Client) -> None:
+    def attach(root: Client, servers: Servers) -> None:
         make_root(root)
         root.log_in("root", "rootpw")
         make_user(root, "ann", grant("ann", READWRITE, b"ann/", b"ann0"))
-        lease = root.ask(pb.LeaseGrantRequest(TTL=1), pb.LeaseGrantResponse).ID
-        root.put(b"secret", lease=lease)
+        lease = root.ask(pb.LeaseGrantRequest(TTL=100), pb.LeaseGrantResponse).ID
+        revision = root.put(b"secret", lease=lease).header.revision
+        root.keep_alive(lease)  # sets the deadline, which the leader otherwise does at its next tick
+        for server in servers:
+            server.member.clock = lambda: time.monotonic() + 101
         stream = root.watch_stream()
         try:
-            stream.create(key=b"secret")
+            stream.create(key=b"secret", start_revision=revision + 1)
             assert stream.wait(lambda: any(response.events for response in stream.responses))
         finally:
             stream.close()
@@ -166,7 +170,7 @@ def test_leases_expire_while_auth_is_enabled(tmp_path: Path) -> None:
         async with cluster(tmp_path, bcrypt_cost=4) as servers:
             follower = next(server for server in servers if server is not leader_of(servers))
             with clients_of([follower]) as clients:
-                await asyncio.to_thread(attach, clients[0])
+                await asyncio.to_thread(attach, clients[0], servers)
 
     run(scenario())
 

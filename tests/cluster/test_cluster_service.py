@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import TYPE_CHECKING
 
 import grpc
@@ -51,6 +52,7 @@ def test_watch_on_a_follower_receives_events_of_all_members(cluster: MixedCluste
 
 
 def test_followers_forward_lease_requests_to_the_leader(cluster: MixedCluster) -> None:
+    began = time.monotonic()
     with Client(cluster.members[0].endpoint) as client:
         lease = client.ask(pb.LeaseGrantRequest(TTL=60), pb.LeaseGrantResponse)
         client.put(b"leased", b"x", lease=lease.ID)
@@ -61,7 +63,7 @@ def test_followers_forward_lease_requests_to_the_leader(cluster: MixedCluster) -
             assert kept.TTL == 60
             left = client.ask(pb.LeaseTimeToLiveRequest(ID=lease.ID, keys=True), pb.LeaseTimeToLiveResponse)
             assert left.grantedTTL == 60
-            assert 50 < left.TTL <= 60
+            assert 59 - (time.monotonic() - began) <= left.TTL <= 60
             assert list(left.keys) == [b"leased"]
             unknown = client.keep_alive(12345)
             assert not isinstance(unknown, Refusal)
@@ -75,14 +77,17 @@ def test_cluster_version_is_that_of_the_members(cluster: MixedCluster) -> None:
 
 
 def test_leadership_moves_to_each_member_and_leases_survive(cluster: MixedCluster) -> None:
+    began = time.monotonic()
     with Client(cluster.leader().endpoint) as client:
         lease = client.ask(pb.LeaseGrantRequest(TTL=60), pb.LeaseGrantResponse)
     for target in cluster.members:
-        cluster.move_leader(target)
+        if target is not cluster.leader():
+            began = time.monotonic()
+            cluster.move_leader(target)
         with Client(target.endpoint) as client:
             left = client.ask(pb.LeaseTimeToLiveRequest(ID=lease.ID), pb.LeaseTimeToLiveResponse)
             # A new leader renews every lease, plus an election timeout.
-            assert 58 <= left.TTL <= 61
+            assert 59 - (time.monotonic() - began) <= left.TTL <= 61
 
 
 def test_members_have_equal_data(cluster: MixedCluster) -> None:
@@ -99,7 +104,7 @@ def test_members_have_equal_data(cluster: MixedCluster) -> None:
 def test_cluster_continues_without_one_member_until_it_returns(cluster: MixedCluster) -> None:
     leader = cluster.leader()
     cluster.kill(leader)
-    survivor = cluster.running()[0]
+    survivor = cluster.leader()
     with Client(survivor.endpoint) as client:
         client.put(b"without", leader.name.encode())
         revision = client.revision()

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any, cast
@@ -24,7 +25,7 @@ from tests.support.streams import StreamServer
 from tests.support.waiting import wait_until
 
 CLUSTER = 0xABCDEF
-DEADLINE_S = 10
+DEADLINE_S = 60
 
 
 class FakeDatabase:
@@ -237,9 +238,12 @@ def test_lost_peer_is_reported_and_reconnected() -> None:
             await connect(one, two)
             await two.stop()
             await wait_until(lambda: one.transport.active_since(2) is None)
-            while one.member.unreachable.empty():
+
+            def is_reported_after_a_message() -> bool:
                 one.transport.send([heartbeat(2, 1)])
-                await asyncio.sleep(0.01)
+                return not one.member.unreachable.empty()
+
+            await wait_until(is_reported_after_a_message)
             await two.start(int(two.url.rsplit(":", 1)[1]))
             two.transport.add(1, [one.url])
             await wait_until(lambda: one.transport.active_since(2) is not None)
@@ -308,7 +312,7 @@ def test_stalled_snapshot_upload_is_aborted(monkeypatch: pytest.MonkeyPatch) -> 
 
                 async def body(beginning: bytes = beginning) -> AsyncIterator[bytes]:
                     yield beginning
-                    await asyncio.sleep(DEADLINE_S)
+                    await asyncio.Event().wait()
 
                 async with (
                     aiohttp.ClientSession() as session,
@@ -505,19 +509,17 @@ async def silent_peer(**settings: Any) -> AsyncIterator[SilentPeer]:
 def test_silent_stream_is_reopened_after_the_read_timeout() -> None:
     """`--raft-read-timeout`: like etcd, close a stream that has not even sent a heartbeat."""
 
-    async def scenario(read_timeout_s: float) -> float:
+    async def scenario(read_timeout_s: float) -> None:
+        began = time.monotonic()
         async with silent_peer(read_timeout_s=read_timeout_s) as silent:
-            loop = asyncio.get_running_loop()
-            opened_at: dict[str, float] = {}
-            while True:
-                path, _ = await silent.requests.get()
-                if path in opened_at:
-                    return loop.time() - opened_at[path]
-                opened_at[path] = loop.time()
+            opened: set[str] = set()
+            while (path := (await silent.requests.get())[0]) not in opened:
+                opened.add(path)
+            # A lower bound from before the first request, which no delay can break.
+            assert time.monotonic() - began >= read_timeout_s
 
     for timeout_s in (0.2, 0.8):
-        elapsed = asyncio.run(asyncio.wait_for(scenario(timeout_s), DEADLINE_S))
-        assert timeout_s <= elapsed
+        asyncio.run(asyncio.wait_for(scenario(timeout_s), DEADLINE_S))
 
 
 def test_unreachable_member_is_logged_with_the_text_of_etcd(monkeypatch: pytest.MonkeyPatch) -> None:

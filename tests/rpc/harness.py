@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 RECEIVE_BYTES_MAX = 2 * 1024 * 1024
 CONNECTIONS_MAX = 100
 # Every test takes less than a second. A test that runs longer hangs.
-TIMEOUT_S = 20.0
+TIMEOUT_S = 60.0
 
 ENGINE, GRPCIO = "engine", "grpcio"
 

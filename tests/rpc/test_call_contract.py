@@ -166,14 +166,19 @@ async def test_on_cancel_is_called_when_the_client_disconnects() -> None:
 
 @run_async
 async def test_deadline_ends_the_call_and_calls_on_cancel() -> None:
-    cancelled = asyncio.Event()
+    started, cancelled = asyncio.Event(), asyncio.Event()
 
     def handle(call: Call, data: bytes) -> None:
+        started.set()
         call.on_cancel = cancelled.set
 
     async with serving(router(Kind.UNARY, handle)) as client:
-        code, _ = await client.expect_error(PATH, timeout=0.2)
-        assert code == 4
+        # Calls whose deadline passes before they reach the handler must end in the same way.
+        timeout = 0.02
+        while not started.is_set():
+            code, _ = await client.expect_error(PATH, timeout=timeout)
+            assert code == 4
+            timeout *= 2
         await cancelled.wait()
 
 

@@ -22,6 +22,7 @@ from tests.rpc.listening import STATUS, WATCH, GrpcPeer, Peer, client_port, on_b
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from pathlib import Path
 
     from etcdpy.rpc.port.listeners import Listeners
@@ -44,6 +45,16 @@ async def advance(seconds: float, listeners: Listeners) -> None:
     """Run the port's timeouts as if time had passed."""
     listeners.port.tick(listeners.port.loop.time() + seconds)
     await asyncio.sleep(0)
+
+
+async def advance_until(condition: Callable[[], object], seconds: float, listeners: Listeners) -> None:
+    """Pass time until the condition holds. The server may not have received the client's data yet."""
+
+    def holds_after_a_tick() -> object:
+        listeners.port.tick(listeners.port.loop.time() + seconds)
+        return condition()
+
+    await wait_until(holds_after_a_tick)
 
 
 async def open_peer(url: str, window: int = 2**31 - 1) -> GrpcPeer:
@@ -75,15 +86,16 @@ def queued(listeners: Listeners) -> int:
 async def test_connection_with_an_incomplete_preface_is_closed(tmp_path: Path) -> None:
     async with client_port(tmp_path, limits=limits()) as listeners:
         (url,) = listeners.urls
+        began, seconds = listeners.port.loop.time(), listeners.port.http2_limits.preface_seconds
         for start in (b"", PREFACE[:1], PREFACE[:23], PREFACE, PREFACE + wire.settings()[:5]):
             peer = await Peer.connect(url)
             peer.write(start)
+        assert await is_serving(url)  # so the server has read what was sent before
         await wait_until(lambda: len(listeners.port.connections) == 5)
-        await asyncio.sleep(0.05)
-        await advance(listeners.port.http2_limits.preface_seconds - 1, listeners)
+        listeners.port.tick(began + seconds - 1)
+        await asyncio.sleep(0)
         assert len(listeners.port.connections) == 5
-        await advance(listeners.port.http2_limits.preface_seconds, listeners)
-        await wait_until(lambda: not listeners.port.connections)
+        await advance_until(lambda: not listeners.port.connections, seconds, listeners)
 
 
 @on_both_loops
@@ -91,7 +103,7 @@ async def test_unfinished_header_block_is_closed_in_time(tmp_path: Path) -> None
     async with client_port(tmp_path, limits=limits()) as listeners:
         peer = await open_peer(listeners.urls[0])
         peer.write(wire.frame(wire.HEADERS, 0, 1, b"\x82"))
-        await asyncio.sleep(0.05)
+        assert await is_serving(listeners.urls[0])  # so the server has read what was sent before
         await advance(listeners.port.http2_limits.header_block_seconds, listeners)
         assert (await peer.until_goaway())[0] == ErrorCode.ENHANCE_YOUR_CALM
 
@@ -100,15 +112,16 @@ async def test_unfinished_header_block_is_closed_in_time(tmp_path: Path) -> None
 async def test_slow_http1_requests_are_closed(tmp_path: Path) -> None:
     async with client_port(tmp_path, limits=limits()) as listeners:
         (url,) = listeners.urls
+        began = listeners.port.loop.time()
         slow = await Peer.connect(url)
         slow.write(b"GET /version HTTP/1.1\r\nHost: x\r\n")
         kept = await Peer.connect(url)
         assert (await kept.http_request())[0] == 200
         await wait_until(lambda: len(listeners.port.connections) == 2)
         await advance(0.0, listeners)
-        await advance(listeners.http.limits.head_seconds - 1, listeners)
+        listeners.port.tick(began + listeners.http.limits.head_seconds - 1)
         slow.write(b"X-Still: here\r\n")
-        await asyncio.sleep(0.01)
+        assert (await kept.http_request())[0] == 200
         assert len(listeners.port.connections) == 2
         await advance(listeners.http.limits.head_seconds + 1, listeners)
         assert await slow.read_to_end() == b""
@@ -222,7 +235,8 @@ def blob_request(stream_id: int) -> bytes:
 
 @on_both_loops
 async def test_client_that_reads_no_responses_is_limited(tmp_path: Path) -> None:
-    async with client_port(tmp_path, member=member_with_blob(MIB), limits=limits()) as listeners:
+    member = member_with_blob(MIB)
+    async with client_port(tmp_path, member=member, limits=limits(), has_timers=False) as listeners:
         (url,) = listeners.urls
         refuse = 20 * MIB
         set_http2_limits(listeners, queued_bytes_refuse=refuse, stall_seconds=5.0)
@@ -238,13 +252,14 @@ async def test_client_that_reads_no_responses_is_limited(tmp_path: Path) -> None
             assert connection.queued_bytes <= refuse + 2 * MIB
             assert await is_serving(url)
             # The connection is closed after a while. Data that is not read even then is dropped.
-            await advance(1.0, listeners)
-            await advance(5.0, listeners)
+            now = listeners.port.loop.time()
+            listeners.port.tick(now + 1)
+            listeners.port.tick(now + 5)
             assert connection.queued_bytes > 0
-            await advance(7.0, listeners)
+            listeners.port.tick(now + 7)
             assert connection.queued_bytes == 0
-            await advance(7.0 + listeners.port.limits.closing_seconds, listeners)
-            await wait_until(lambda: not listeners.port.connections)
+            seconds = 7 + listeners.port.limits.closing_seconds
+            await advance_until(lambda: not listeners.port.connections, seconds, listeners)
 
 
 @on_both_loops
@@ -268,19 +283,21 @@ async def test_client_with_a_zero_window_is_refused_and_closed(tmp_path: Path) -
 
 @on_both_loops
 async def test_tiny_window_updates_do_not_count_as_progress(tmp_path: Path) -> None:
-    async with client_port(tmp_path, member=member_with_blob(2 * MIB), limits=limits()) as listeners:
+    member = member_with_blob(2 * MIB)
+    async with client_port(tmp_path, member=member, limits=limits(), has_timers=False) as listeners:
         set_http2_limits(listeners, stall_seconds=5.0)
+        base = listeners.port.loop.time()
         peer = await open_peer(listeners.urls[0], window=0)
         peer.write(blob_request(1))
         await wait_until(lambda: queued(listeners) > MIB)
-        base = listeners.port.loop.time()
-        for second in range(7):
+        for second in range(5):
+            before = queued(listeners)
+            assert before > MIB
             peer.write(wire.window_update(1, 1))
-            await asyncio.sleep(0.005)
+            await wait_until(lambda before=before: queued(listeners) < before)
             listeners.port.tick(base + second)
-            if second == 4:
-                assert queued(listeners) > MIB
-        await wait_until(lambda: not listeners.port.connections)
+        await advance(5.0, listeners)
+        assert (await peer.until_goaway())[0] == ErrorCode.ENHANCE_YOUR_CALM
 
 
 @on_both_loops

@@ -581,7 +581,7 @@ async def test_auto_tls_creates_a_certificate_once(tmp_path: Path) -> None:
 async def test_cve_2026_73500_stalled_handshake_is_closed(
     tmp_path: Path, authority: Authority, server: Identity
 ) -> None:
-    limits = PortLimits(connections_max=10, receive_bytes_max=1 << 20, handshake_seconds=0.2)
+    limits = PortLimits(connections_max=10, receive_bytes_max=1 << 20)
     log = LogRecorder()
     async with client_port(tmp_path, URL, limits=limits, log=log, **tls_settings(server)) as listeners:
         number = listeners.urls[0].rpartition(":")[2]
@@ -589,6 +589,7 @@ async def test_cve_2026_73500_stalled_handshake_is_closed(
         slow = await Peer.connect(f"http://127.0.0.1:{number}")
         slow.write(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03")
         await wait_until(lambda: len(listeners.port.connections) >= 2)
+        listeners.port.tick(listeners.port.loop.time() + limits.handshake_seconds)
         assert await silent.read_to_end() == b""
         assert await slow.read_to_end() == b""
         await wait_until(lambda: not listeners.port.connections)

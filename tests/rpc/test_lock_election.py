@@ -159,8 +159,7 @@ class TestLock:
             request = lk.LockRequest(name=b"l", lease=2)
             code, _ = await client.expect_error(LOCK + "Lock", request, timeout=0.1)
             assert code == 4
-            await wait_until(lambda: keys(member) == [b"l/1"])
-            assert watchers(member) == 0
+            await wait_until(lambda: (keys(member), watchers(member)) == ([b"l/1"], 0))
 
     @run_async
     async def test_errors_have_etcds_text_and_code_unknown(self) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -165,13 +164,10 @@ def test_long_steps_run_in_separate_iterations_of_the_event_loop() -> None:
     def work(name: str) -> Callable[[], None]:
         def step() -> None:
             done.append(name)
-            until = time.perf_counter() + SLICE_S
-            while time.perf_counter() < until:
-                pass
 
         return step
 
-    queue = WorkQueue(turns.append)
+    queue = WorkQueue(turns.append, clock=lambda: 2 * SLICE_S * len(done))
     for name in "abc":
         queue.run(work(name))
     assert done == ["a"]
@@ -189,7 +185,7 @@ def test_long_steps_run_in_separate_iterations_of_the_event_loop() -> None:
 def test_a_failed_step_does_not_stop_later_steps() -> None:
     turns: list[Callable[[], None]] = []
     done: list[int] = []
-    queue = WorkQueue(turns.append)
+    queue = WorkQueue(turns.append, clock=lambda: 0.0)
     queue.add(lambda: done.append(1 // 0))
     queue.add(lambda: done.append(1))
     with pytest.raises(ZeroDivisionError):
