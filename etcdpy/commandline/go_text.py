@@ -9,19 +9,23 @@ from __future__ import annotations
 
 import base64
 import re
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 __all__ = [
+    "SPACES",
     "duration_text",
+    "first_field",
     "json_text",
     "parse_duration",
     "parse_int",
     "parse_uint",
     "quote",
     "split_words",
+    "trim_space",
     "unquote",
 ]
 
@@ -53,8 +57,13 @@ DELETE: Final = 0x7F
 # Surrogates that represent bytes that are not valid UTF-8.
 INVALID_BYTES: Final = range(0xDC80, 0xDD00)
 DURATION: Final = re.compile(r"([0-9]*)(?:\.([0-9]*))?(ns|us|µs|μs|ms|s|m|h)")
-# A quoted word, or a word up to the next space.
-WORD: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'[^']*'|[^'"\s]\S*[^'"\s]?""")
+# What Go's `strings` and `fmt` call space. Python's `strip` and `split` also take U+001C to U+001F.
+SPACES: Final = "\t\n\v\f\r \x85\xa0\u1680\u2028\u2029\u202f\u205f\u3000" + "".join(
+    map(chr, range(0x2000, 0x200B))
+)
+# A quoted word, or a word up to the next space. In Go's regular expressions only these five are spaces.
+WORD: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'[^']*'|[^'"\t\n\f\r ][^\t\n\f\r ]*""")
+NUMERIC_ESCAPE: Final = re.compile(r"x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-7]{3}")
 
 
 def parse_int(text: str, base: int = 10) -> int:
@@ -194,15 +203,22 @@ def _unescape(text: str, position: int) -> tuple[bytes, int]:
     letter = text[position : position + 1]
     if letter in UNESCAPES:
         return UNESCAPES[letter].encode(), position + 1
-    digits = {"x": 2, "u": 4, "U": 8}.get(letter, 3)
-    base, first = (16, position + 1) if letter in "xuU" else (8, position)
-    written = text[first : first + digits]
-    try:
-        number = int(written, base)
-        encoded = bytes((number,)) if letter not in "uU" else chr(number).encode()
-    except (ValueError, OverflowError):
-        raise ValueError(f"bad escape in {quote(text)}") from None
-    return encoded, first + digits
+    found = NUMERIC_ESCAPE.match(text, position)
+    if found is not None:
+        number = int(found[0][1:], 16) if letter in "xuU" else int(found[0], 8)
+        with suppress(ValueError, OverflowError):  # too large, or a surrogate
+            return chr(number).encode() if letter in "uU" else bytes((number,)), found.end()
+    raise ValueError(f"bad escape in {quote(text)}")
+
+
+def trim_space(text: str) -> str:
+    """Remove spaces from both ends, as Go's `strings.TrimSpace` does."""
+    return text.strip(SPACES)
+
+
+def first_field(text: str) -> str:
+    """Return the first run of characters that are not spaces, as `%s` in Go's `fmt.Scanf` does."""
+    return re.split(f"[{SPACES}]", trim_space(text), maxsplit=1)[0]
 
 
 def split_words(line: str) -> list[str]:

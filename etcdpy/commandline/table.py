@@ -5,6 +5,8 @@ from __future__ import annotations
 import unicodedata
 from typing import TYPE_CHECKING
 
+from etcdpy.commandline.go_text import trim_space
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
@@ -14,7 +16,7 @@ __all__ = ["table_text"]
 def table_text(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     """Return a table with centred upper-case headings and right-aligned cells."""
     headings = [heading.upper().replace("_", " ") for heading in headings]
-    rows = [[cell.strip() for cell in row] for row in rows]
+    rows = [[trim_space(cell) for cell in row] for row in rows]
     widths = [max(map(_display_width, column)) for column in zip(headings, *rows, strict=True)]
     lines = [_border("┌┬┐", widths), _line([_centre(*pair) for pair in zip(headings, widths, strict=True)])]
     if rows:

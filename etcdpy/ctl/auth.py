@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commandline.go_text import first_field
 from etcdpy.ctl import responses
 from etcdpy.ctl.client import go_error_text, open_client, read_password
 from etcdpy.ctl.key_ranges import UNBOUNDED, prefix_end
@@ -96,8 +97,7 @@ def user_add(arguments: Sequence[str], options: Options) -> None:
 def _read_new_password(name: str, options: Options) -> str:
     """Prompt for a password twice, or without `--interactive` read it from standard input."""
     if not options.is_set("interactive"):
-        words = sys.stdin.readline().split()
-        return words[0] if words else ""
+        return first_field(sys.stdin.readline())
     password = read_password(f"Password of {name}: ")
     if not password:
         raise CommandError("empty password", EXIT_BAD_ARGUMENTS)

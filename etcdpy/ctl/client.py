@@ -351,7 +351,7 @@ def read_password(prompt: str) -> str:
 
         password = getpass.getpass("", stream=sys.stderr)
     else:
-        password = sys.stdin.readline().rstrip("\r\n")
+        password = sys.stdin.readline().removesuffix("\n").removesuffix("\r")
         write("\n")
     return password
 

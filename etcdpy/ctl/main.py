@@ -5,6 +5,7 @@ Also contains the commands that need no cluster: `version`, `completion` and `op
 
 from __future__ import annotations
 
+import io
 import os
 import signal
 import sys
@@ -46,6 +47,8 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def run() -> None:
     """Run the console script. Exit at once instead of waiting for threads and open connections."""
+    if isinstance(sys.stdin, io.TextIOWrapper):
+        sys.stdin.reconfigure(errors="surrogateescape")  # keys and values need not be UTF-8
     code = main()
     sys.stdout.flush()
     sys.stderr.flush()

@@ -11,7 +11,7 @@ import sys
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INVALID_INPUT, CommandError
-from etcdpy.commandline.go_text import parse_int, quote, split_words, unquote
+from etcdpy.commandline.go_text import SPACES, parse_int, quote, split_words, trim_space, unquote
 from etcdpy.commandline.help import usage_text
 from etcdpy.commandline.parser import Command, HelpRequested, Options, UsageError, parse
 from etcdpy.ctl import flags, responses
@@ -71,7 +71,7 @@ def _read_block() -> Iterator[str]:
         line = sys.stdin.readline()
         if not line.endswith("\n"):
             raise CommandError("EOF", EXIT_INVALID_INPUT)
-        line = line.strip()
+        line = trim_space(line)
         if not line:
             return
         yield line
@@ -121,11 +121,12 @@ def _split_compare(text: str) -> tuple[str, str, str | None]:
 
     After a syntax error, the remaining parts are empty.
     """
+    text = text.lstrip(SPACES)
     try:
         key, end = unquote(text)
     except ValueError:
         return "", "", None
-    middle = re.match(r"\) +(\S+)( +|$)", text[end:])
+    middle = re.match(rf"\)[{SPACES}]+([^{SPACES}]+)[{SPACES}]*", text[end:])
     if middle is None:
         return key, "", None
     try:

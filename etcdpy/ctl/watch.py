@@ -121,7 +121,10 @@ def _run_interactively(options: Options, keys_from_environment: tuple[str, ...])
     watches: list[ResumingWatch] = []
     for line in sys.stdin:
         line = line.removesuffix("\n")
-        words = split_words(line)
+        try:
+            words = split_words(line)
+        except ValueError as error:
+            raise CommandError(str(error), EXIT_INVALID_INPUT) from error
         match words[:1]:
             case []:
                 sys.stderr.write(f"Invalid command: {line} (watch and progress supported)\n")
