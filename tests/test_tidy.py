@@ -11,7 +11,7 @@ import importlib
 import re
 import tomllib
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeGuard
 
 import pytest
 
@@ -23,6 +23,7 @@ FUNCTION_LINES_MAX, FILE_LINES_MAX = 70, 800
 FOLDERS = ("etcdpy", "protos", "tests", "benchmarks")
 GENERATED = re.compile(r"_pb2\.pyi?$")
 UNNUMBERED = re.compile(r"\b(TODO|FIXME|XXX)\b(?!\(\d+\))")
+SYNC_MODULE, SYNCS = Path("etcdpy/fsync.py"), ("fsync", "fdatasync", "F_FULLFSYNC")
 BROAD = {"Exception", "BaseException"}
 
 # "path: complaint", as the test prints it.
@@ -52,6 +53,8 @@ def complaints(path: Path, text: str) -> Iterator[str]:
             yield f"an exception handler in line {node.lineno} hides every error"
         elif path.parts[0] == "etcdpy" and is_print(node):
             yield "calls print"
+        elif path.parts[0] == "etcdpy" and path != SYNC_MODULE and is_sync(node):
+            yield f"syncs without {SYNC_MODULE} in line {node.lineno}"
         elif isinstance(node, ast.ImportFrom) and node.module and is_missing(node.module):
             # Under TYPE_CHECKING, this would go unnoticed.
             yield f"imports {node.module}, which does not exist"
@@ -79,6 +82,15 @@ def is_print(node: ast.AST) -> bool:
     return isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "print"
 
 
+def is_sync(node: ast.AST) -> TypeGuard[ast.expr | ast.stmt]:
+    """Whether a node names a sync of the operating system. Plain `fsync` is not durable on macOS."""
+    if isinstance(node, ast.ImportFrom):
+        return node.module in ("os", "fcntl") and any(one.name in SYNCS for one in node.names)
+    if isinstance(node, ast.Attribute):
+        return node.attr in SYNCS and ast.unparse(node.value) in ("os", "fcntl")
+    return isinstance(node, ast.Constant) and node.value in SYNCS
+
+
 def is_missing(module: str) -> bool:
     """Whether a module is one of ours and has no file."""
     path = ROOT.joinpath(*module.split("."))
@@ -100,11 +112,11 @@ def test_each_rule_can_fail() -> None:
     """A rule that finds nothing in its own counter-example is no rule."""
     long_function = "def f():\n" + "    x = 1\n" * FUNCTION_LINES_MAX
     untidy = (
-        "from etcdpy.missing import x\n"
+        "from etcdpy.missing import x\nfrom os import fsync\nos.fdatasync(1)\ngetattr(os, 'fsync')\n"
         f"{long_function}try:\n    pass\nexcept Exception:\n    pass\nprint(1)  # TO"
         "DO later\n" + "\n" * FILE_LINES_MAX
     )
-    assert len(list(complaints(Path("etcdpy/untidy.py"), untidy))) == 7
+    assert len(list(complaints(Path("etcdpy/untidy.py"), untidy))) == 10
 
 
 def compiled_files() -> list[Path]:

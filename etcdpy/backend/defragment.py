@@ -22,9 +22,10 @@ import lmdb
 
 from etcdpy.backend.buckets import Bucket
 from etcdpy.backend.committer import put_rows, sort_keys
-from etcdpy.backend.environment import Database, remove_file, replace_file, sync_directory
+from etcdpy.backend.environment import Database, remove_file, replace_file
 from etcdpy.backend.errors import BackendError, translate
 from etcdpy.backend.long_keys import CHUNK, rows_of
+from etcdpy.fsync import sync_path
 
 if TYPE_CHECKING:
     from etcdpy.backend.batch import Batch
@@ -135,7 +136,7 @@ class Copy:
                 replace_file(self._path, self._target)
                 self.is_placed = True
                 self.database.path = self._target
-                sync_directory(self._target.parent)
+                sync_path(self._target.parent)
             except OSError as error:
                 raise BackendError(f"cannot replace {self._target} by its copy: {error}") from error
 

@@ -16,6 +16,7 @@ from etcdpy.backend.buckets import NAMES, TAILS_NAME, Bucket
 from etcdpy.backend.errors import BackendCorrupt, BackendError, BackendFull, BackendLocked, translate
 from etcdpy.backend.file_check import check_file
 from etcdpy.backend.reader import Reader
+from etcdpy.fsync import sync_path
 
 # Reserved address space, which uses no disk or memory. It is halved until the operating system accepts it.
 MAP_BYTES: Final = 1 << 40
@@ -138,15 +139,11 @@ def create_file(path: Path, *, sync: bool) -> None:
     except lmdb.Error as error:
         raise translate(error, path) from error
     if sync:
-        descriptor = os.open(staging, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        sync_path(staging)
     staging.rename(path)
     readers_of(staging).unlink()
     if sync:
-        sync_directory(path.parent)
+        sync_path(path.parent)
 
 
 def replace_file(source: Path, target: Path) -> None:
@@ -178,14 +175,6 @@ def lock_file(path: Path) -> int:
         os.close(descriptor)
         raise BackendLocked(f"{path} is in use by another process") from error
     return descriptor
-
-
-def sync_directory(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environment:

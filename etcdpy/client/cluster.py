@@ -7,7 +7,6 @@ Calls about one member (`status`, `hash_kv`, `defragment`, `snapshot`) go to the
 from __future__ import annotations
 
 import hashlib
-import os
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
@@ -17,6 +16,7 @@ from etcdpy.client.base import Calls
 from etcdpy.client.errors import DataLoss, EtcdError
 from etcdpy.client.results import Header, header_from
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
+from etcdpy.fsync import sync_file, sync_name
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -258,8 +258,9 @@ class ClusterCalls(Calls):
 
 def _finish(descriptor: int, flush: Callable[[], None], part: Path, path: Path) -> None:
     flush()
-    os.fsync(descriptor)
+    sync_file(descriptor)
     part.replace(path)
+    sync_name(path)
 
 
 def _member(message: pb.Member) -> Member:

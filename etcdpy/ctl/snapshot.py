@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy.client import rpcs
@@ -11,6 +12,7 @@ from etcdpy.client.errors import EtcdError
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, CommandError
 from etcdpy.ctl.client import go_error_text, open_client
 from etcdpy.ctl.printer import write
+from etcdpy.fsync import sync_file, sync_name
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -37,6 +39,7 @@ def save(arguments: Sequence[str], options: Options) -> None:
         with _open_temporary_file(temporary_path) as file:
             version = _receive_snapshot(client, file, timeout)
         os.replace(temporary_path, path)
+        sync_name(Path(path))
     except (CommandError, OSError) as error:
         with contextlib.suppress(OSError):
             os.unlink(temporary_path)
@@ -66,7 +69,7 @@ def _receive_snapshot(client: CommandClient, file: BinaryIO, timeout: float | No
             size += file.write(response.blob)
             version = version or response.version
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
     except EtcdError as error:
         raise CommandError(go_error_text(error), EXIT_INTERRUPTED) from error
     except OSError as error:

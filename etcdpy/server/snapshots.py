@@ -24,6 +24,7 @@ from etcdpy.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
 from etcdpy.cluster.membership import CorruptMembership, Membership
 from etcdpy.cluster.v2_format import load_store
 from etcdpy.cluster.version import Version
+from etcdpy.fsync import sync_path
 from etcdpy.mvcc import CorruptStore
 from etcdpy.mvcc.record_import import import_records
 from etcdpy.raft.messages import Snapshot
@@ -325,7 +326,7 @@ class ReceivedDatabases:
             raise
         _remove_lock(staging)
         staging.rename(target)
-        sync_directory(self._directory)
+        sync_path(self._directory)
 
     def install(self, index: int, place: Path) -> None:
         """Replace the database at `place`, which must not be open, with that of the snapshot at `index`.
@@ -335,7 +336,7 @@ class ReceivedDatabases:
         """
         _remove_lock(place)
         self.path(index).replace(place)
-        sync_directory(self._directory)
+        sync_path(self._directory)
 
     def clean(self) -> None:
         """Remove databases that are incomplete or were never installed. Called when the member starts."""
@@ -398,12 +399,3 @@ def _remove_lock(path: Path) -> None:
     """Remove the lock file that LMDB has created for a database. It contains no data."""
     with suppress(FileNotFoundError):
         path.with_name(path.name + LOCK_SUFFIX).unlink()
-
-
-def sync_directory(directory: Path) -> None:
-    """Fsync a directory, so that renames in it are durable."""
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -11,7 +11,6 @@ writing there.
 
 from __future__ import annotations
 
-import os
 import shutil
 from contextlib import contextmanager
 from pathlib import Path
@@ -19,10 +18,10 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy import wal
 from etcdpy.commandline.errors import CommandError
+from etcdpy.fsync import sync_path
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
 from etcdpy.raft import codec as raft_codec
-from etcdpy.server.snapshots import sync_directory
 from etcdpy.server.startup.bootstrap import Layout, make_directories
 
 if TYPE_CHECKING:
@@ -63,9 +62,9 @@ def create_data_directory(layout: Layout) -> Iterator[Layout]:
         yield staging
         if not is_wal_inside:
             _move_segments(staging.wal_dir, layout.wal_dir)
-        _fsync_file(staging.backend)
-        sync_directory(staging.snap_dir)
-        sync_directory(staging_dir / MEMBER_DIRECTORY)
+        sync_path(staging.backend)
+        sync_path(staging.snap_dir)
+        sync_path(staging_dir / MEMBER_DIRECTORY)
         (staging_dir / MEMBER_DIRECTORY).rename(layout.data_dir / MEMBER_DIRECTORY)
     except OSError as error:
         _remove_directories(created)
@@ -75,9 +74,9 @@ def create_data_directory(layout: Layout) -> Iterator[Layout]:
     except BaseException:
         _remove_directories(created)
         raise
-    _fsync_file(layout.data_dir / MEMBER_DIRECTORY / "snap" / "db")
+    sync_path(layout.data_dir / MEMBER_DIRECTORY / "snap" / "db")
     shutil.rmtree(staging_dir)
-    sync_directory(layout.data_dir)
+    sync_path(layout.data_dir)
 
 
 def create_log(layout: Layout, identity: Identity) -> wal.Log:
@@ -135,12 +134,4 @@ def _move_segments(staged: Path, target: Path) -> None:
     for segment in sorted(staged.glob("*.wal"), reverse=True):
         segment.rename(target / segment.name)
     shutil.rmtree(staged.parent)
-    sync_directory(target)
-
-
-def _fsync_file(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    sync_path(target)

@@ -18,10 +18,11 @@ from etcdpy import bolt
 from etcdpy.backend import ETCD_BUCKETS, NAMES, Backend, BackendError, Bucket
 from etcdpy.cluster.membership import Membership
 from etcdpy.commandline.errors import CommandError
+from etcdpy.fsync import sync_file, sync_path
 from etcdpy.mvcc.compaction import SCHEDULED
 from etcdpy.mvcc.record_import import import_records
 from etcdpy.mvcc.records import encode_revision, main_of
-from etcdpy.server.snapshots import CONF_STATE, LOCK_SUFFIX, encode_conf_state, sync_directory
+from etcdpy.server.snapshots import CONF_STATE, LOCK_SUFFIX, encode_conf_state
 from etcdpy.utl.output import log_info
 
 if TYPE_CHECKING:
@@ -105,11 +106,11 @@ def rewrite_bbolt(path: Path, meta: Mapping[bytes, bytes] | None = None) -> None
             bolt.write_file(file, buckets, page_bytes=reader.meta.page_bytes)
             file.flush()
             os.fchmod(file.fileno(), stat.S_IMODE(path.stat().st_mode))
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         staging.rename(path)
     finally:
         staging.unlink(missing_ok=True)
-    sync_directory(path.parent)
+    sync_path(path.parent)
 
 
 def read_bucket(reader: bolt.BoltFile, bucket: Bucket) -> Iterator[tuple[bytes, bytes]]:

@@ -20,6 +20,7 @@ from etcdpy.cluster.membership import CLUSTER_VERSION_KEY, DOWNGRADE_KEY, Member
 from etcdpy.cluster.v2_format import dump_store
 from etcdpy.cluster.version import BadVersion, Version
 from etcdpy.commandline.errors import CommandError
+from etcdpy.fsync import sync_file
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft.messages import ConfState, Snapshot
 from etcdpy.server.snapshots import (
@@ -254,4 +255,4 @@ def _write_bbolt_database(staging: Layout, view: Reader, members: ClusterState) 
     with open(descriptor, "w+b") as file:
         bolt.write_file(file, buckets)
         file.flush()
-        os.fsync(descriptor)
+        sync_file(descriptor)

@@ -14,6 +14,8 @@ import struct
 import sys
 from typing import TYPE_CHECKING, Final, Protocol
 
+from etcdpy.fsync import sync_data, sync_path
+
 if TYPE_CHECKING:
     from pathlib import Path
 
@@ -112,7 +114,7 @@ class RealFiles:
 
     def fdatasync(self, descriptor: int) -> None:
         if self._syncs:
-            _fdatasync(descriptor)
+            sync_data(descriptor)
 
     def read(self, path: Path) -> bytes:
         return path.read_bytes()
@@ -137,16 +139,8 @@ class RealFiles:
             return []
 
     def sync_directory(self, path: Path) -> None:
-        if not self._syncs:
-            return
-        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
-
-
-_fdatasync = getattr(os, "fdatasync", os.fsync)
+        if self._syncs:
+            sync_path(path)
 
 
 def write_all(files: Files, descriptor: int, data: bytes, offset: int) -> None:

@@ -278,7 +278,7 @@ def test_unsafe_no_fsync_disables_fsync_of_log_and_database(
 ) -> None:
     logs: list[int] = []
     databases: list[object] = []
-    sync, open_database = files._fdatasync, lmdb.open
+    sync, open_database = files.sync_data, lmdb.open
 
     def counted_sync(descriptor: int) -> None:
         logs.append(descriptor)
@@ -288,7 +288,7 @@ def test_unsafe_no_fsync_disables_fsync_of_log_and_database(
         databases.append(options["sync"])
         return open_database(path, **options)
 
-    monkeypatch.setattr(files, "_fdatasync", counted_sync)
+    monkeypatch.setattr(files, "sync_data", counted_sync)
     monkeypatch.setattr(lmdb, "open", noted_open)
 
     async def scenario() -> None:

@@ -20,6 +20,7 @@ from etcdpy.backend import Bucket
 from etcdpy.cluster.bootstrap import Cluster, initial_conf_changes
 from etcdpy.cluster.membership import Membership
 from etcdpy.cluster.version import Version
+from etcdpy.fsync import sync_name
 from etcdpy.lease import Lessor
 from etcdpy.mvcc import Store
 from etcdpy.mvcc.watch import WatchHub
@@ -129,6 +130,7 @@ def make_directories(path: Path) -> list[Path]:
     missing = [directory for directory in (path, *path.parents) if not directory.exists()][::-1]
     for directory in missing:
         directory.mkdir(mode=PRIVATE_MODE, exist_ok=True)
+        sync_name(directory)
     return missing
 
 
