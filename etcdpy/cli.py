@@ -15,14 +15,13 @@ from typing import TYPE_CHECKING
 
 from etcdpy.config import help as config_help
 from etcdpy.config import validation as config_rules
-from etcdpy.config.flags import FLAGS
 from etcdpy.config.sources import (
-    HIDDEN,
     DeferredLog,
     HelpRequested,
     ShadowedVariable,
     UsageError,
     VersionRequested,
+    hide_secrets,
     load,
 )
 from etcdpy.config.value_types import ConfigError
@@ -120,23 +119,6 @@ def reject_settings(
     if isinstance(error, config_rules.UnsetAdvertiseClientUrls):
         log.warn("advertise client URLs are not set", error=str(error))
     return EXIT_BAD_SETTINGS
-
-
-def hide_secrets(arguments: Sequence[str]) -> list[str]:
-    """Return the arguments for the log, without passwords."""
-    shown: list[str] = []
-    hide_next = False
-    for argument in arguments:
-        name, equals, _ = argument.lstrip("-").partition("=")
-        secret = argument.startswith("-") and name in FLAGS and FLAGS[name].is_secret
-        if hide_next:
-            shown.append(HIDDEN)
-        elif secret and equals:
-            shown.append(argument.partition("=")[0] + "=" + HIDDEN)
-        else:
-            shown.append(argument)
-        hide_next = secret and not equals and not hide_next
-    return shown
 
 
 def default_host() -> str | None:

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 import grpc
 
 from etcdpy.client.errors import NotSent
+from etcdpy.redaction import hide_in_setting
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -163,18 +164,21 @@ class Endpoint:
         if not divider:
             scheme, rest = "", text
         if scheme and scheme not in _SCHEMES:
-            raise BadEndpoint(f"{text!r}: an endpoint's scheme is http, https, unix or unixs")
+            raise BadEndpoint(
+                f"{hide_in_setting(text)!r}: an endpoint's scheme is http, https, unix or unixs"
+            )
         if scheme in ("unix", "unixs"):
             if not rest:
-                raise BadEndpoint(f"{text!r} names no socket")
+                raise BadEndpoint(f"{hide_in_setting(text)!r} names no socket")
             return cls(text, scheme, "", 0, rest)
         try:
             parts = urlsplit(f"//{rest}")
             host, port = parts.hostname or "", DEFAULT_PORT if parts.port is None else parts.port
         except ValueError as error:
-            raise BadEndpoint(f"{text!r}: {error}") from None
+            reason = "invalid host or port" if "@" in text else error  # the error would quote the password
+            raise BadEndpoint(f"{hide_in_setting(text)!r}: {reason}") from None
         if not host or parts.path.strip("/") or parts.query or parts.username is not None:
-            raise BadEndpoint(f"{text!r} is not of the form host:port")
+            raise BadEndpoint(f"{hide_in_setting(text)!r} is not of the form host:port")
         return cls(text, scheme, host, port, "")
 
     @property

@@ -11,6 +11,8 @@ from __future__ import annotations
 import ipaddress
 from typing import TYPE_CHECKING
 
+from etcdpy.redaction import HIDDEN, hide_in_setting
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
@@ -38,13 +40,15 @@ class Url(str):
         if scheme in UNIX_SCHEMES:
             return cls(f"{scheme}://{authority}{path}")
         if scheme not in HTTP_SCHEMES:
-            raise BadUrl(f"URL scheme must be http, https, unix, or unixs: {given}")
+            raise BadUrl(f"URL scheme must be http, https, unix, or unixs: {hide_in_setting(given)}")
         try:
             split_host_port(authority)
         except ValueError:
-            raise BadUrl(f'URL address does not have the form "host:port": {given}') from None
+            raise BadUrl(
+                f'URL address does not have the form "host:port": {hide_in_setting(given)}'
+            ) from None
         if path:
-            raise BadUrl(f"URL must not contain a path: {given}")
+            raise BadUrl(f"URL must not contain a path: {hide_in_setting(given)}")
         return cls(f"{scheme}://{authority}")
 
     @property
@@ -93,9 +97,9 @@ def split_url(given: str) -> tuple[str, str, str]:
     head = given[:colon] if colon >= 0 else ""
     if colon < 0 or (0 <= slash < colon) or not is_scheme(head):
         if colon == 0:
-            raise BadUrl(f'parse "{given}": missing protocol scheme')
+            raise BadUrl(f'parse "{hide_in_setting(given)}": missing protocol scheme')
         if colon > 0 and (slash < 0 or colon < slash):
-            raise BadUrl(f'parse "{given}": first path segment in URL cannot contain colon')
+            raise BadUrl(f'parse "{hide_in_setting(given)}": first path segment in URL cannot contain colon')
         return "", "", given
     rest = given[colon + 1 :]
     if not rest.startswith("//"):
@@ -119,16 +123,18 @@ def check_authority(given: str, authority: str) -> None:
     if host.startswith("["):
         end = host.rfind("]")
         if end < 0:
-            raise BadUrl(f"parse \"{given}\": missing ']' in host")
+            raise BadUrl(f"parse \"{hide_in_setting(given)}\": missing ']' in host")
         tail = host[end + 1 :]
     else:
         colon = host.find(":")
         tail = host[colon:] if colon >= 0 else ""
     if tail and not (tail[0] == ":" and (tail[1:] == "" or (tail[1:].isascii() and tail[1:].isdigit()))):
-        raise BadUrl(f'parse "{given}": invalid port "{tail}" after host')
+        if given.count("@") > authority.count("@"):  # a password with a slash has ended the authority
+            tail = HIDDEN
+        raise BadUrl(f'parse "{hide_in_setting(given)}": invalid port "{tail}" after host')
     for letter in host:
         if letter in ' "<>\\^`{|}' or ord(letter) < 0x20 or ord(letter) == 0x7F:
-            raise BadUrl(f'parse "{given}": invalid character "{letter}" in host name')
+            raise BadUrl(f'parse "{hide_in_setting(given)}": invalid character "{letter}" in host name')
 
 
 def is_loopback(host: str) -> bool:

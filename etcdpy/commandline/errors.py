@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from etcdpy.redaction import hide_in_message
+
 __all__ = [
     "EXIT_BAD_ARGUMENTS",
     "EXIT_BAD_CONNECTION",
@@ -26,5 +28,5 @@ class CommandError(Exception):
     """A command has failed. The program prints the text, unless it is empty, and exits with `code`."""
 
     def __init__(self, text: str, code: int = EXIT_ERROR) -> None:
-        super().__init__(text)
+        super().__init__(hide_in_message(text))
         self.code = code

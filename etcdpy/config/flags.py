@@ -67,10 +67,11 @@ def flag(
 
     Args:
         file_key: key in a config file: "" is the name of the flag, None excludes it from config files.
-        is_secret: whether the value must not be logged.
+        is_secret: whether the value must not be shown.
     """
     declared: Any = field(
         default=default,
+        repr=not is_secret,
         metadata={
             "value_type": value_type,
             "description": description,

@@ -21,6 +21,7 @@ from etcdpy.config.flags import (
 from etcdpy.config.settings import Config
 from etcdpy.config.value_types import BOOL, STRING, BadValue, ConfigError, ValueType
 from etcdpy.logs.logger import Level
+from etcdpy.redaction import hide_in_arguments, hide_in_setting, looks_secret
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -30,11 +31,7 @@ if TYPE_CHECKING:
 CONFIG_FILE, VERSION = "config-file", "version"
 VERSION_VARIABLE = "ETCD_VERSION"
 PREFIX = "ETCD_"
-HIDDEN = "***"
 DISCOVERY_FLAGS = ("discovery", "discovery-srv", "discovery-srv-name", "discovery-endpoints")
-# Unknown variables, such as those of container images, are logged without their value if they contain one of
-# these.
-SECRET_WORDS = ("PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL")
 
 # The type of ignored flags, which accept any value or none.
 IGNORED: ValueType[str] = ValueType("", str, str, str, is_bool=True)
@@ -129,19 +126,19 @@ def parse_arguments(arguments: Sequence[str]) -> dict[str, Any]:
     while rest:
         argument = rest.pop(0)
         if len(argument) < 2 or not argument.startswith("-"):
-            raise ConfigError(f'"{argument}" is not a valid flag')
+            raise ConfigError(f'"{hide_in_setting(argument)}" is not a valid flag')
         if argument == "--":
             if rest:
-                raise ConfigError(f'"{rest[0]}" is not a valid flag')
+                raise ConfigError(f'"{hide_secrets(rest)[0]}" is not a valid flag')
             break
         name, equals, text = argument.removeprefix("-").removeprefix("-").partition("=")
         if name == "" or name.startswith("-"):
-            raise UsageError(f"bad flag syntax: {argument}")
+            raise UsageError(f"bad flag syntax: {hide_secrets([argument])[0]}")
         value_type = type_of(name)
         if value_type is None:
             if name in ("h", "help"):
                 raise HelpRequested
-            raise UsageError(f"flag provided but not defined: -{name}")
+            raise UsageError(f"flag provided but not defined: {hide_secrets(['-' + name])[0]}")
         if not equals:
             if value_type.is_bool:
                 text = "true"
@@ -162,7 +159,7 @@ def parse_value(name: str, value_type: ValueType[Any], text: str) -> Any:
             if value_type.is_bool
             else 'invalid value "{}" for flag -{}: {}'
         )
-        raise UsageError(form.format(text, name, error)) from error
+        raise UsageError(form.format(hide_in_setting(text), name, error)) from error
 
 
 def type_of(name: str) -> ValueType[Any] | None:
@@ -175,6 +172,16 @@ def type_of(name: str) -> ValueType[Any] | None:
     if name == CONFIG_FILE:
         return STRING
     return IGNORED if name in removed_flags.IGNORED else None
+
+
+def is_secret(name: str) -> bool:
+    """Return whether a flag's value must not be shown. It may be a flag of a program that embeds us."""
+    return FLAGS[name].is_secret if name in FLAGS else looks_secret(name)
+
+
+def hide_secrets(arguments: Sequence[str]) -> list[str]:
+    """Return a command line without passwords."""
+    return hide_in_arguments(arguments, is_secret)
 
 
 def all_names() -> list[str]:
@@ -214,16 +221,16 @@ def from_environment(
         try:
             values[name] = value_type.parse(text)
         except BadValue as error:
-            invalid = ConfigError(f'invalid value "{text}" for {variable}: {error}')
+            invalid = ConfigError(f'invalid value "{hide_in_setting(text)}" for {variable}: {error}')
             continue
-        shown = HIDDEN if name in FLAGS and FLAGS[name].is_secret else text
+        shown = hide_in_setting(text, is_secret=is_secret(name))
         fields = {"variable-name": variable, "variable-value": shown}
         messages.append(DeferredLog(Level.INFO, "recognized and used environment variable", fields))
     for variable, text in environment.items():
         if variable in shadowing:
             raise ShadowedVariable(variable)
         if variable.startswith(PREFIX) and variable not in used:
-            shown = HIDDEN if any(word in variable for word in SECRET_WORDS) else text
+            shown = hide_in_setting(text, is_secret=looks_secret(variable))
             fields = {"environment-variable": f"{variable}={shown}"}
             messages.append(DeferredLog(Level.WARN, "unrecognized environment variable", fields))
     if invalid is not None:

@@ -19,6 +19,7 @@ from etcdpy.commandline.go_text import duration_text, json_text
 from etcdpy.commandline.parser import Options, Seconds
 from etcdpy.ctl import flags
 from etcdpy.ctl.printer import Printer, write
+from etcdpy.redaction import hide_in_setting, looks_secret
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -40,6 +41,7 @@ VARIABLE_PREFIX: Final = "ETCDCTL_"
 WATCH_VARIABLES: Final = ("ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END")
 # etcdctl ignores this variable.
 API_VARIABLE: Final = "ETCDCTL_API"
+SECRET_FLAGS: Final = ("password", "auth-jwt-token")
 # Limits of etcd's Go client, used if the flags are 0.
 REQUEST_BYTES_MAX: Final = 2 << 20
 RESPONSE_BYTES_MAX: Final = 2**31 - 1
@@ -245,7 +247,8 @@ def apply_environment(options: Options) -> Options:
         flag = flag_of_variable.get(variable)
         if flag is None:
             if variable.startswith(VARIABLE_PREFIX) and variable not in (API_VARIABLE, *WATCH_VARIABLES):
-                _log("warn", "unrecognized environment variable", f"{variable}={text}")
+                shown = hide_in_setting(text, is_secret=looks_secret(variable))
+                _log("warn", "unrecognized environment variable", f"{variable}={shown}")
         elif flag.name in options.given:
             reason = "conflicting environment variable is shadowed by corresponding command-line flag "
             advice = "(either unset environment variable or disable flag))"
@@ -268,19 +271,20 @@ def variable_name(flag: str) -> str:
 
 
 def _log_flags(values: Mapping[str, Value]) -> None:
-    """Write the values of the global flags to standard error."""
+    """Write the values of the global flags to standard error, without passwords."""
     for name in sorted(flag.name for flag in flags.GLOBAL):
         value = values[name]
         match value:
             case tuple():
-                text = f"[{','.join(value)}]"
+                text = f"[{','.join(map(hide_in_setting, value))}]"
             case Seconds():
                 text = duration_text(value)
             case bool():
                 text = str(value).lower()
             case _:
                 text = str(value)
-        sys.stderr.write(f"{variable_name(name)}={text}\n")
+        is_secret = name in SECRET_FLAGS or (name == "user" and ":" in text)
+        sys.stderr.write(f"{variable_name(name)}={hide_in_setting(text, is_secret=is_secret)}\n")
 
 
 def _log(level: str, message: str, variable: str) -> None:

@@ -20,6 +20,7 @@ from json.encoder import encode_basestring
 from typing import TYPE_CHECKING, NoReturn
 
 from etcdpy.logs.outputs import DEFAULT, BadLogSetting, Rotation, Sink, is_file, open_sink
+from etcdpy.redaction import hide_in_message
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -129,7 +130,7 @@ class Logger:
         # In zap's console format the JSON has a space after each separator.
         separator = ", %s: %s" if self._console else ",%s:%s"
         return "".join(
-            separator % (encode_basestring(key.replace("_", "-")), encode_value(value))
+            separator % (encode_basestring(key.replace("_", "-")), hide_in_message(encode_value(value)))
             for key, value in fields.items()
         )
 

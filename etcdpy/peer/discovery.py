@@ -201,6 +201,7 @@ def _channel(config: Config, endpoint: str) -> Any:
         ("grpc.enable_http_proxy", 0),
     ]
     scheme, separator, address = endpoint.rpartition("://")
+    address = address.rpartition("@")[2]  # grpcio would show credentials in its errors
     is_secure = scheme == "https" if separator else not config.discovery_insecure_transport
     if not is_secure:
         return grpc.aio.insecure_channel(address, options)

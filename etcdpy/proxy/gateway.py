@@ -20,6 +20,7 @@ from etcdpy.http1.listening import is_local
 from etcdpy.logs.logger import open_logger
 from etcdpy.proxy import command, endpoints
 from etcdpy.proxy.tcp_forwarding import Forwarder, Target
+from etcdpy.redaction import hide_in_arguments, hide_in_setting
 from etcdpy.server.exception_handler import ExceptionHandler
 
 if TYPE_CHECKING:
@@ -43,7 +44,7 @@ def main(arguments: Sequence[str]) -> int:
 def start(arguments: Sequence[str], options: Options) -> None:
     """Run the gateway until a signal ends the process. Raises CommandError."""
     log = open_logger()
-    log.info("Running: ", args=sys.argv)
+    log.info("Running: ", args=hide_in_arguments(sys.argv))
     process.run(_serve(options, log))
 
 
@@ -80,10 +81,12 @@ async def open_gateway(options: Options, log: Logger, resolver: SrvResolver | No
 def _parse_endpoint(endpoint: endpoints.Endpoint) -> Target:
     """Return the address in `host:port` or in a URL. Raises CommandError."""
     address = endpoint.url.partition("://")[2].partition("/")[0] or endpoint.url
+    address = address.rpartition("@")[2]
     try:
         return Target(*_parse_address(address), endpoint.priority, endpoint.weight)
     except ValueError:
-        raise CommandError(f'error parsing endpoint "{address}"') from None
+        shown = hide_in_setting(endpoint.url) if "@" in endpoint.url else address
+        raise CommandError(f'error parsing endpoint "{shown}"') from None
 
 
 def _parse_address(address: str) -> tuple[str, int]:

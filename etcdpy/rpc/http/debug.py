@@ -8,6 +8,7 @@ import resource
 import sys
 from typing import TYPE_CHECKING
 
+from etcdpy.config.sources import hide_secrets
 from etcdpy.http1.messages import Response
 from etcdpy.http1.responses import JSON, allow_method, error_response
 from etcdpy.logs.logger import Level
@@ -26,7 +27,7 @@ HEAP_SECONDS = 5.0
 LOG_BODY_BYTES_MAX = 4096
 _KINDS = {
     "allocs": "the same as heap",
-    "cmdline": "the command line",
+    "cmdline": "the command line, without passwords",
     "goroutine": "stacks of all tasks and threads",
     "heap": "memory allocated during ?seconds=N (5) and still in use, by location; slows the server down",
     "profile": "stacks of all threads, sampled for ?seconds=N (30), in the format of flame graph tools",
@@ -87,7 +88,7 @@ def vars_route(raft_status: Callable[[], Mapping[str, object]]) -> tuple[str, Ha
 
     async def show(request: Request) -> Response:
         variables: dict[str, object] = {
-            "cmdline": sys.argv,
+            "cmdline": hide_secrets(sys.argv),
             "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
             "memstats": profiles.memory_statistics(),
             "raft.status": raft_status(),
@@ -133,7 +134,7 @@ async def _show_profile(request: Request) -> Response:
 async def _make_profile(kind: str, seconds: float) -> str:
     match kind:
         case "cmdline":
-            return "\0".join(sys.argv)
+            return "\0".join(hide_secrets(sys.argv))
         case "goroutine":
             return profiles.tasks_and_threads()
         case "threadcreate":

@@ -10,6 +10,7 @@ from etcdpy.compilation import is_compiled
 from etcdpy.config.feature_gates import parse_gates
 from etcdpy.config.help import build_info
 from etcdpy.logs.logger import duration_text
+from etcdpy.redaction import hide_in_setting
 from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
 from etcdpy.server.runtime import NS_PER_S
 
@@ -70,7 +71,7 @@ def settings(config: Config, *, is_initialized: bool, local_address: str | None)
         "auto-compaction-retention": retention,
         "auto-compaction-interval": retention,
         "discovery-token": config.discovery_token,
-        "discovery-endpoints": ",".join(config.discovery_endpoints),
+        "discovery-endpoints": ",".join(map(hide_in_setting, config.discovery_endpoints)),
         "discovery-dial-timeout": duration_text(config.discovery_dial_timeout_s),
         "discovery-request-timeout": duration_text(config.discovery_request_timeout_s),
         "discovery-keepalive-time": duration_text(config.discovery_keepalive_time_s),

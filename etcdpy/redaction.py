@@ -1,0 +1,51 @@
+"""Hides passwords and other secrets in settings, command lines and messages before they are shown."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+HIDDEN: Final = "***"
+SECRET_WORDS: Final = ("PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL")
+# From `://` to the last `@` of a URL, because a password may contain `/`, `,` and `@` without escapes.
+_IN_MESSAGE: Final = re.compile(r'(?<=://)(?!/)(?:(?!://)[^\s"])+(?=@)')
+# In a setting it may also contain spaces and quotes, and an endpoint needs no scheme.
+_IN_SETTING: Final = re.compile(
+    r"(?<=://)(?!/)(?:(?!://).)+(?=@)|(?<![^=,])[^=,:/@]+:(?!//)[^,]*(?=@)", re.DOTALL
+)
+# Up to the value. Quotes in a YAML list easily make one argument of a flag, a space and its value.
+_FLAG: Final = re.compile(r"-+([^=\s]*)([=\s]?)")
+
+
+def looks_secret(name: str) -> bool:
+    """Return whether an unknown flag or variable, for example a misspelt one, may have a secret value."""
+    return any(word in name.upper() for word in SECRET_WORDS)
+
+
+def hide_in_message(text: str) -> str:
+    """Hide the credentials of each URL in a text, which may be JSON."""
+    return _IN_MESSAGE.sub(HIDDEN, text) if "@" in text else text
+
+
+def hide_in_setting(value: str, *, is_secret: bool = False) -> str:
+    """Hide the value of a secret setting, and otherwise the credentials of its URLs and endpoints."""
+    return HIDDEN if is_secret and value else _IN_SETTING.sub(HIDDEN, value)
+
+
+def hide_in_arguments(arguments: Sequence[str], is_secret: Callable[[str], bool] = looks_secret) -> list[str]:
+    """Hide the secrets in a command line. `is_secret` receives the names of flags without dashes."""
+    shown: list[str] = []
+    is_next_secret = False
+    for argument in arguments:
+        flag = _FLAG.match(argument)
+        if flag is None:
+            shown.append(hide_in_setting(argument, is_secret=is_next_secret))
+        elif is_next_secret:
+            shown.append(HIDDEN)
+        else:
+            shown.append(flag[0] + hide_in_setting(argument[flag.end() :], is_secret=is_secret(flag[1])))
+        is_next_secret = flag is not None and not flag[2] and is_secret(flag[1])
+    return shown
