@@ -31,6 +31,7 @@ from etcdpy.cluster.urls import parse_urls
 from etcdpy.config.settings import Config
 from etcdpy.config.value_types import ConfigError
 from etcdpy.console.console import Console
+from etcdpy.deprecated import add_aliases
 from etcdpy.logs.logger import Logger, error_text
 from etcdpy.metrics.process import process_families
 from etcdpy.peer.initial_cluster import find_cluster
@@ -458,3 +459,6 @@ def _tracing_type() -> type[Tracing]:
 async def _first(*futures: asyncio.Future[Any]) -> None:
     """Wait until the first of these futures is done."""
     await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
+
+
+add_aliases(__name__)

@@ -33,6 +33,7 @@ from etcdpy.config.flags import (
     UnsafeFlags,
 )
 from etcdpy.config.value_types import BadValue, ConfigError, parse_duration
+from etcdpy.deprecated import add_aliases
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -169,3 +170,6 @@ class Config(
         """Return whether the flag was set, from any source."""
         assert name in FLAGS, name
         return name in self.explicit
+
+
+add_aliases(__name__)

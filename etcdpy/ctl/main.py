@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.commandline.errors import EXIT_ERROR, CommandError
 from etcdpy.commandline.help import flag_lines, help_text, usage_text
-from etcdpy.commandline.parser import HelpRequested, Options, UsageError, parse
+from etcdpy.commandline.parser import HelpRequested, Invocation, Options, UsageError, parse
 from etcdpy.ctl.commands import ROOT
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     try:
-        invocation = parse(ROOT, sys.argv[1:] if argv is None else argv, by_prefix=True)
+        invocation = _parse(sys.argv[1:] if argv is None else argv)
         assert invocation.command.run is not None, f"{invocation.command.path} has no function to run"
         invocation.command.run(invocation.arguments, invocation.options)
     except HelpRequested as request:
@@ -53,6 +53,18 @@ def run() -> None:
     sys.stdout.flush()
     sys.stderr.flush()
     os._exit(code)
+
+
+def _parse(argv: Sequence[str]) -> Invocation:
+    """Parse a command line, which may name a deprecated command. Raises HelpRequested or UsageError."""
+    try:
+        return parse(ROOT, argv, by_prefix=True)
+    except (HelpRequested, UsageError) as error:
+        from etcdpy.ctl import deprecated
+
+        if not deprecated.is_requested(error.command, argv):
+            raise
+    return parse(deprecated.command_tree(), argv, by_prefix=True)
 
 
 def _report_usage_error(error: UsageError) -> int:

@@ -19,6 +19,7 @@ from enum import Enum, IntEnum
 from json.encoder import encode_basestring
 from typing import TYPE_CHECKING, NoReturn
 
+from etcdpy.deprecated import add_aliases
 from etcdpy.logs.outputs import DEFAULT, BadLogSetting, Rotation, Sink, is_file, open_sink
 from etcdpy.redaction import hide_in_message
 
@@ -266,3 +267,6 @@ def _decimal(number: int, unit: int) -> str:
         return str(whole)
     digits = len(str(unit)) - 1
     return f"{whole}.{str(rest).rjust(digits, '0').rstrip('0')}"
+
+
+add_aliases(__name__)

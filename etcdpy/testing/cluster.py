@@ -22,6 +22,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
+from etcdpy.deprecated import add_aliases
 from etcdpy.testing.ports import free_ports
 
 if TYPE_CHECKING:
@@ -347,6 +348,8 @@ def _watch_members(cluster: Cluster) -> int:
             cluster.stop_member(member)
         return 0
 
+
+add_aliases(__name__)
 
 if __name__ == "__main__":
     raise SystemExit(main())

@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import etcdpy
+from etcdpy.deprecated import add_aliases
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -251,3 +252,6 @@ class Helper:
             if ended:
                 self._running.remove(pid)
                 self._codes[pid] = os.waitstatus_to_exitcode(status)
+
+
+add_aliases(__name__)

@@ -26,7 +26,12 @@ ETCD_ONLY = {
     "go_": "metrics of the Go runtime",
     "etcd_grpc_proxy_": "metrics of etcd's grpc-proxy, which are always zero in a server",
 }
-ETCDPY_ONLY = {"etcdpy_": "metrics of limits that etcd does not have"}
+ETCDPY_ONLY = {
+    "etcdpy_": "metrics of limits that etcd does not have",
+    "etcd_debugging_mvcc_range_total": "deprecated",
+    "etcd_debugging_store_reads_total": "deprecated",
+    "etcd_debugging_store_writes_total": "deprecated",
+}
 DIFFERENT_LABELS = {
     "etcd_server_go_version": "the label is the version of the language",
     "etcd_server_id": "the label is the id of the server",

@@ -209,6 +209,10 @@ METRICS: Mapping[str, tuple[str, str]] = {
         "The total latency distributions of v3 snapshot save",
     ),
     "etcd_snap_fsync_duration_seconds": ("histogram", "The latency distributions of fsync called by snap."),
+    # Metrics of earlier releases, which etcd 3.7 does not have.
+    "etcd_debugging_mvcc_range_total": ("counter", "Deprecated: use etcd_mvcc_range_total."),
+    "etcd_debugging_store_reads_total": ("counter", "Deprecated: always 0. Use /v2/stats/store."),
+    "etcd_debugging_store_writes_total": ("counter", "Deprecated: always 0. Use /v2/stats/store."),
 }
 
 

@@ -40,6 +40,7 @@ def member_families(member: Member, storage: RaftStorage, unix_s: float) -> Iter
     yield from _backend(member)
     yield from _log(member, storage)
     yield from _old_store()
+    yield from _deprecated(member)
 
 
 def _labelled(name: str, **values: str) -> Family:
@@ -226,3 +227,16 @@ def _old_store() -> Iterator[Family]:
     prefix = "etcd_debugging_store_"
     for name in ("expires_total", "watchers", "watch_requests_total"):
         yield single(prefix + name, 0)
+
+
+def _deprecated(member: Member) -> Iterator[Family]:
+    """Yield the metrics of earlier releases, with the series that they had."""
+    yield single("etcd_debugging_mvcc_range_total", member.state.store.metrics.ranges)
+    for name, actions in (
+        ("reads_total", ("get", "getRecursive")),
+        ("writes_total", ("create", "set", "update", "delete", "compareAndSwap", "compareAndDelete")),
+    ):
+        made = family(f"etcd_debugging_store_{name}")
+        for action in actions:
+            made.add(0, labels(action=action))
+        yield made

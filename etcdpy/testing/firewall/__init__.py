@@ -7,6 +7,7 @@ Members on one machine share an address, so a firewall cannot distinguish them. 
 gives each its own network. See `docs/network-faults.md`.
 """
 
+from etcdpy.deprecated import add_aliases
 from etcdpy.testing.firewall.partition import NetworkHost, Partition
 from etcdpy.testing.firewall.program import (
     AlreadyExists,
@@ -30,3 +31,5 @@ __all__ = [
     "Program",
     "Rule",
 ]
+
+add_aliases(__name__)

@@ -33,6 +33,9 @@ class Firewall:
     table: str = "filter"
     command: tuple[str, ...] = ("iptables",)
 
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "command", tuple(self.command))  # a list could not be hashed
+
     @property
     def program(self) -> Program:
         """The installed iptables: its version, and what it supports."""

@@ -1,0 +1,5 @@
+"""Deprecated: the contents of this module are in `etcdpy.client.results`."""
+
+from etcdpy.deprecated import add_aliases
+
+add_aliases(__name__)

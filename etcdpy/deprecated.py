@@ -1,0 +1,156 @@
+"""Python names of earlier releases. They still work, and each use causes a DeprecationWarning.
+
+`ALIASES` lists all of them. A module with a row there ends with `add_aliases(__name__)`. The aliases are
+added at run time, so type checkers and editors do not offer them. `docs/upgrading.md` lists them for users.
+"""
+
+from __future__ import annotations
+
+import functools
+import sys
+import warnings
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+# Modules that have moved. The old file only calls `add_aliases`.
+MOVED: Final[Mapping[str, str]] = {
+    "etcdpy.client.values": "etcdpy.client.results",
+    "etcdpy.client.watch_hub": "etcdpy.client.results",
+    "etcdpy.server.config": "etcdpy.config.settings",
+    "etcdpy.server.config_kinds": "etcdpy.config.value_types",
+    "etcdpy.server.log": "etcdpy.logs.logger",
+}
+
+# By module: `name`, `Class.attribute` or `Class.method(old arguments)`, and the new name in that module or
+# class. If a new name is not enough, a pair gives the advice for users and the implementation in `_ADAPTERS`.
+ALIASES: Final[Mapping[str, Mapping[str, str | tuple[str, str]]]] = {
+    "etcdpy.client.errors": {"error_of": "error_from_status", "error_of_rpc": "error_from_rpc"},
+    "etcdpy.client.rpcs": {"DownRpc": "ServerStreamRpc", "DuplexRpc": "BidirectionalRpc"},
+    "etcdpy.config.settings": {"Config.cluster_of_one": "default_initial_cluster"},
+    "etcdpy.embed": {"StartRefused": "StartFailed", "Server.front": "api"},
+    "etcdpy.logs.logger": {"Logger.is_on": "is_enabled_for"},
+    "etcdpy.testing.cluster": {
+        "ClusterMember.place": ("command_prefix", "member_place"),
+        "ClusterMember.__init__(place=)": ("command_prefix=", "init_member"),
+    },
+    "etcdpy.testing.firewall": {
+        "Party": "NetworkHost",
+        "checked": ("Firewall, which checks all names", "checked"),
+        "is_available": ("Firewall().is_available()", "is_available"),
+        "parse_rule": ("Firewall.rules", "parse_rule"),
+        "CountedRule.__init__(packets, bytes, text)": ("the argument rule", "init_counted_rule"),
+        "Firewall.list": ("rules", "list_rules"),
+        "Partition.__init__(parties=)": ("hosts=", "init_partition"),
+        "Partition.heal(loss=)": ("heal(one, other)", "heal"),
+        "Partition.isolate(alone, others)": ("isolate(alone) or cut", "isolate"),
+    },
+    "etcdpy.testing.namespaces": {
+        "Place": "Namespace",
+        "run": ("Namespace.run or subprocess.run", "run"),
+        "Namespace.__init__(name, address)": ("Network.add", "init_namespace"),
+        "Namespace.name": ("command", "namespace_name"),
+        "Namespace.party": ("network_host", "namespace_party"),
+        "Network.__init__(subnet)": ("Network() and Network.place", "init_network"),
+        "Network.close": ("a with statement", "close_network"),
+        "Network.places": ("namespaces", "network_places"),
+    },
+    "etcdpy.testing.starter": {"Starter.ask": "send"},
+}
+_ADAPTERS: Final = "etcdpy.testing.deprecated"
+
+
+def add_aliases(module_name: str) -> None:
+    """Add the old names to a module and its classes."""
+    namespace = vars(sys.modules[module_name])
+    namespace["__getattr__"] = functools.partial(_module_attribute, module_name)
+    for old, new in ALIASES.get(module_name, {}).items():
+        path, has_arguments, _ = old.partition("(")
+        class_name, _, name = path.rpartition(".")
+        if class_name:
+            owner, alias = namespace[class_name], _Alias(f"{module_name}.{old}", new)
+            setattr(owner, name, _with_old_arguments(getattr(owner, name), alias) if has_arguments else alias)
+
+
+class _Alias:
+    """An old name and its replacement. In a class, it is the descriptor of the old attribute."""
+
+    def __init__(self, old: str, new: str | tuple[str, str]) -> None:
+        self._old = old.replace(".__init__", "")
+        self.keyword = old.partition("(")[2].removesuffix("=)") if old.endswith("=)") else ""
+        self.new, self._adapter = (new, "") if isinstance(new, str) else new
+
+    def adapter(self) -> Any:
+        """Return the implementation, or None if the new name is enough."""
+        return getattr(import_module(_ADAPTERS), self._adapter) if self._adapter else None
+
+    def warn(self) -> None:
+        """Warn at the line that has called the caller of this method."""
+        warnings.warn(f"{self._old} is deprecated; use {self.new}", DeprecationWarning, stacklevel=3)
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        adapter = self.adapter()
+        if instance is None:
+            # `help` and `mock` read all attributes of a class, which is no use of the old name.
+            return adapter or getattr(owner, self.new, self)
+        self.warn()
+        return adapter.__get__(instance, owner) if adapter else getattr(instance, self.new)
+
+    def __set__(self, instance: object, value: object) -> None:
+        self.warn()
+        if adapter := self.adapter():
+            adapter.__set__(instance, value)
+        else:
+            setattr(instance, self.new, value)
+
+
+def _module_attribute(module_name: str, name: str) -> object:
+    """Return the object for a name that a module no longer has (PEP 562)."""
+    new = ALIASES.get(module_name, {}).get(name)
+    if new is not None:
+        alias = _Alias(f"{module_name}.{name}", new)
+        alias.warn()
+        return alias.adapter() or getattr(sys.modules[module_name], alias.new)
+    if module_name in MOVED:
+        moved = vars(import_module(MOVED[module_name]))
+        public = [one for one in moved if not one.startswith("_")]
+        if name == "__all__":
+            return public
+        if name in public:
+            _Alias(f"{module_name}.{name}", f"{MOVED[module_name]}.{name}").warn()
+            return moved[name]
+    raise AttributeError(f"module {module_name!r} has no attribute {name!r}")
+
+
+def _with_old_arguments(method: Callable[..., Any], alias: _Alias) -> Callable[..., Any]:
+    """Wrap a method: a call goes to the alias if it has the old keyword or fits only the old form."""
+
+    @functools.wraps(method)
+    def dispatch(*args: object, **kwargs: object) -> Any:
+        if alias.keyword:
+            is_old = alias.keyword in kwargs
+        else:
+            is_old = not _accepts(method, args, kwargs) and _accepts(alias.adapter(), args, kwargs)
+        if not is_old:
+            return method(*args, **kwargs)
+        alias.warn()
+        return alias.adapter()(*args, **kwargs)
+
+    vars(dispatch)["deprecated_form"] = alias.adapter
+    return dispatch
+
+
+def _accepts(function: Callable[..., Any], args: tuple[object, ...], kwargs: dict[str, object]) -> bool:
+    """Return whether the arguments fit a function's signature."""
+    import inspect
+
+    signature = inspect.signature(function)
+    try:
+        given = signature.bind(*args, **kwargs).arguments
+    except TypeError:
+        return False
+    # Only the types distinguish `Place(name, address)` from `Namespace(address, port)`.
+    numbers = [name for name in given if signature.parameters[name].annotation == "int"]
+    return not any(isinstance(given[name], str) for name in numbers)
