@@ -1,0 +1,53 @@
+"""Stored data stays readable: the files of each release open with the contents that the release read."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from etcdpy.backend.buckets import NAMES, TAILS_NAME
+from etcdpy.client import Client
+from etcdpy.utl.main import main as etcdpyutl
+from tests.releases import stored_data
+from tests.releases.surface import RELEASES
+from tests.support.scrape import scrape
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+@pytest.fixture(params=RELEASES, ids=lambda path: path.name)
+def recorded(request: pytest.FixtureRequest, tmp_path: Path) -> dict[str, Any]:
+    """The contents of a release's files, which are unpacked into `tmp_path`."""
+    stored_data.unpack(request.param / "files.tar.xz", tmp_path)
+    return json.loads((request.param / "contents.json").read_text())
+
+
+def test_every_stored_table_is_known(recorded: dict[str, Any], tmp_path: Path) -> None:
+    """A table with a new name would be created empty, and the rows of the old one would be ignored."""
+    assert stored_data.table_sizes(tmp_path / "data" / stored_data.DATABASE) == recorded["tables"]
+    assert set(recorded["tables"]) <= {name.decode() for name in (*NAMES.values(), TAILS_NAME)}
+    # Releases only read `history`, which `links` has replaced.
+    assert {name for name, rows in recorded["tables"].items() if not rows} <= {"history"}
+
+
+@pytest.mark.cluster
+def test_data_directory_opens_after_a_kill(recorded: dict[str, Any], tmp_path: Path) -> None:
+    assert stored_data.UNFLUSHED not in (tmp_path / "data" / stored_data.DATABASE).read_bytes()
+    with stored_data.server(tmp_path) as etcd:
+        assert stored_data.read_store(etcd) | stored_data.read_member(etcd) == recorded["data"]
+        peers = [one for name, one in scrape(etcd.endpoint).values if name == "etcd_network_known_peers"]
+        assert recorded["removed member"] in {dict(labels)["Remote"] for labels in peers}
+        with Client(etcd.endpoint, **stored_data.ROOT) as client:
+            client.save_snapshot(tmp_path / "again.db")
+    assert set(recorded["snapshot buckets"]) <= set(stored_data.snapshot_buckets(tmp_path / "again.db"))
+
+
+@pytest.mark.cluster
+def test_snapshot_is_restored(recorded: dict[str, Any], tmp_path: Path) -> None:
+    snapshot, restored = tmp_path / "snapshot.db", tmp_path / "restored"
+    assert etcdpyutl(["snapshot", "restore", str(snapshot), f"--data-dir={restored / 'data'}"]) == 0
+    with stored_data.server(restored) as etcd:
+        assert stored_data.read_store(etcd) == recorded["snapshot"]
