@@ -1,7 +1,7 @@
 # The build stage has the compiler for the modules that mypyc translates to C.
 FROM python:3.11 AS build
 WORKDIR /src
-COPY pyproject.toml setup.py README.md ./
+COPY pyproject.toml setup.py README.md LICENSE ./
 COPY etcdpy ./etcdpy
 RUN python -m venv /opt/etcdpy \
     && ETCDPY_PURE=0 /opt/etcdpy/bin/pip install --no-cache-dir '.[tracing]' \

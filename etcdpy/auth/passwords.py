@@ -6,6 +6,7 @@ thread.
 
 from __future__ import annotations
 
+import re
 from base64 import b64decode, b64encode
 from hashlib import sha256
 from typing import Final
@@ -19,6 +20,7 @@ COST_MIN, COST_MAX = 4, 31
 # The bcrypt revision that Go writes. Hashes of all revisions can be verified.
 _REVISION: Final = b"2a"
 _SALT_AND_HASH_LETTERS: Final = 53
+_HASH: Final = re.compile(rb"\$2[a-z]?\$[0-9]+\$[./A-Za-z0-9]{%d}" % _SALT_AND_HASH_LETTERS)
 
 
 def encode_password(password: str) -> bytes:
@@ -43,9 +45,11 @@ def password_matches(password: str, hashed: bytes) -> bool:
     """
     import bcrypt
 
+    if not _HASH.fullmatch(hashed):  # before 4.3, bcrypt panics on a truncated one
+        return False
     try:
         return bcrypt.checkpw(password.encode()[:PASSWORD_BYTES_MAX], hashed)
-    except ValueError:  # the stored value is not a hash
+    except ValueError:  # the revision or the cost is invalid
         return False
 
 

@@ -25,6 +25,9 @@ MAP_BYTES_MIN: Final = 1 << 28
 # One for each running Snapshot or Hash, one for the event loop, and the rest for tools.
 READERS_MAX: Final = 126
 
+# py-lmdb 3 has two engines with different file formats. Ours is that of LMDB 0.9, whatever the default is.
+ENGINE: Final = 0
+
 # LMDB's table of readers has the name of the file with this suffix.
 READERS_SUFFIX: Final = "-lock"
 
@@ -178,6 +181,13 @@ def lock_file(path: Path) -> int:
 
 
 def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environment:
+    engine: dict[str, Any] = {"lib_version": ENGINE}
+    if not hasattr(lmdb.Environment, "lib_version"):
+        engine = {}
+        if lmdb.version()[0] != ENGINE:
+            raise BackendError(
+                f"cannot open {path}: py-lmdb was built with LMDB 1, but etcdpy needs LMDB 0.9"
+            )
     while True:
         try:
             return lmdb.open(
@@ -189,6 +199,7 @@ def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environm
                 mode=0o600,
                 sync=sync,
                 readahead=True,
+                **engine,
             )
         except lmdb.MemoryError:
             if map_bytes <= MAP_BYTES_MIN:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import shlex
 from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
 
 import pytest
 
@@ -21,7 +22,8 @@ if TYPE_CHECKING:
 MARKER = "etcd"
 CLUSTER_SIZE = 3
 LOG_LINES_SHOWN = 20
-_clusters = pytest.StashKey["list[Cluster]"]()
+# The clusters of each test. Not in its `stash`, which pytest 6 lacks.
+_clusters: WeakKeyDictionary[pytest.Item, list[Cluster]] = WeakKeyDictionary()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -47,7 +49,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     """Add the last log lines of the servers to the report of a failed test."""
     if call.excinfo is None or call.excinfo.errisinstance(pytest.skip.Exception):
         return
-    for cluster in item.stash.get(_clusters, []):
+    for cluster in _clusters.get(item, []):
         for member in cluster.members:
             title = f"log of etcd {member.name}" if len(cluster.members) > 1 else "log of etcd"
             item.add_report_section(call.when, title, member.log_tail(LOG_LINES_SHOWN))
@@ -98,4 +100,4 @@ def _marker_settings(request: pytest.FixtureRequest) -> tuple[list[str], int]:
 
 
 def _add_log_to_report(request: pytest.FixtureRequest, cluster: Cluster) -> None:
-    request.node.stash.setdefault(_clusters, []).append(cluster)
+    _clusters.setdefault(request.node, []).append(cluster)

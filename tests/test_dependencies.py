@@ -1,0 +1,94 @@
+"""etcdpy works with old and differently configured dependencies. `.ci/lowest` installs the oldest ones."""
+
+import os
+import runpy
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+from types import SimpleNamespace
+
+import bcrypt
+import lmdb
+import pytest
+from packaging.requirements import Requirement
+
+from etcdpy.auth import passwords
+from etcdpy.backend import Backend, BackendError
+
+ROOT = Path(__file__).resolve().parent.parent
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+CREATE_AND_DEFRAGMENT = """
+import pathlib, sys
+from etcdpy.backend import Backend, Bucket
+
+backend = Backend.open(pathlib.Path(sys.argv[1]))
+backend.put(Bucket.META, b"a", b"1")
+backend.flush_sync()
+errors = []
+backend.defragment(errors.append)
+backend.defragment(errors.append)
+backend.close()
+assert errors == [None, None], errors
+"""
+
+
+@pytest.mark.parametrize(
+    ("name", "version", "platform"),
+    [
+        ("grpcio", "1.78.2", "linux"),
+        ("lmdb", "2.0.0", "linux"),
+        ("lmdb", "2.3.0", "linux"),
+        ("lmdb", "1.8.1", "darwin"),
+    ],
+)
+def test_releases_with_known_faults_are_excluded(name, version, platform):
+    (wanted,) = [
+        one
+        for one in map(Requirement, PROJECT["dependencies"])
+        if one.name == name and (one.marker is None or one.marker.evaluate({"sys_platform": platform}))
+    ]
+    assert version not in wanted.specifier
+
+
+def test_the_file_format_does_not_depend_on_the_default_engine(tmp_path):
+    path, environment = tmp_path / "db", os.environ | {"LMDB_DEFAULT_LIB_VERSION": "1"}
+    subprocess.run(
+        [sys.executable, "-c", CREATE_AND_DEFRAGMENT, path], env=environment, check=True, timeout=60
+    )
+    # After the header of the page: LMDB's magic number and the version of the format.
+    assert list(memoryview(path.read_bytes()[16:24]).cast("I")) == [0xBEEFC0DE, 1]
+
+
+def test_a_binding_that_only_has_another_engine_is_refused(tmp_path, monkeypatch):
+    monkeypatch.setattr(lmdb, "Environment", type("Environment", (), {}))
+    monkeypatch.setattr(lmdb, "version", lambda: (1, 0, 2))
+    with pytest.raises(BackendError, match=r"needs LMDB 0\.9"):
+        Backend.open(tmp_path / "db")
+    assert not list(tmp_path.iterdir())
+
+
+def test_bcrypt_never_receives_a_truncated_hash(monkeypatch):
+    hashed = passwords.hash_password(b"a", passwords.COST_MIN)
+    monkeypatch.setattr(bcrypt, "checkpw", lambda *_: pytest.fail("bcrypt before 4.3 would panic"))
+    for length in range(len(hashed)):
+        assert not passwords.password_matches("a", hashed[:length])
+        assert not passwords.password_matches("a", hashed[:length].ljust(len(hashed), b"$"))
+
+
+def test_the_plugin_loads_with_the_names_of_pytest_6(monkeypatch):
+    for name in set(pytest.__all__) - {"fixture", "hookimpl", "skip"}:
+        monkeypatch.delattr(pytest, name)
+    source = ROOT / "etcdpy" / "testing" / "pytest_plugin.py"
+    plugin = runpy.run_path(str(source))
+    monkeypatch.undo()
+    failure = SimpleNamespace(excinfo=SimpleNamespace(errisinstance=lambda _: False))
+    item_without_stash = type("Item", (), {})()
+    assert plugin["pytest_runtest_makereport"](item_without_stash, failure) is None
+
+
+def test_the_license_is_in_the_package_and_the_image():
+    (name,) = PROJECT["license-files"]
+    assert "Apache License" in (ROOT / name).read_text()
+    assert f"!{name}\n" in (ROOT / ".dockerignore").read_text()
+    assert f" {name} " in (ROOT / "Dockerfile").read_text()
