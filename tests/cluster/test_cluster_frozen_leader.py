@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.cluster
 
 LEASES = range(1, 11)
+RENEWED = 11
 SHORT_TTL_S, LONG_TTL_S = 2, 600
 
 
@@ -31,12 +32,15 @@ def test_live_leases_survive_a_frozen_leader(etcd_cluster: Cluster) -> None:
     leader = etcd_cluster.leader()
     follower = next(member for member in etcd_cluster.members if member is not leader)
     with Client(follower.endpoint) as client, Client(leader.endpoint) as former:
+        client.call(pb.LeaseGrantRequest(ID=RENEWED, TTL=LONG_TTL_S))
         for lease in LEASES:
             client.call(pb.LeaseGrantRequest(ID=lease, TTL=SHORT_TTL_S))
         etcd_cluster.pause(leader)
         try:
-            # A new leader has expired them, so their deadlines at the frozen one have passed too.
-            eventually(lambda: not lease_ids(client))
+            # The follower forwards this to the frozen leader first, and has to repeat it at the new one.
+            assert getattr(client.keep_alive(RENEWED), "TTL", 0) == LONG_TTL_S
+            # A new leader has expired the others, so their deadlines at the frozen one have passed too.
+            eventually(lambda: lease_ids(client) == [RENEWED])
             for lease in LEASES:
                 client.call(pb.LeaseGrantRequest(ID=lease, TTL=LONG_TTL_S))
         finally:
@@ -48,4 +52,4 @@ def test_live_leases_survive_a_frozen_leader(etcd_cluster: Cluster) -> None:
         assert (
             former.ask(pb.LeaseTimeToLiveRequest(ID=LEASES[0]), pb.LeaseTimeToLiveResponse).TTL > SHORT_TTL_S
         )
-        assert lease_ids(former) == list(LEASES)
+        assert lease_ids(former) == [*LEASES, RENEWED]

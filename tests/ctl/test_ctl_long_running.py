@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import grpc
 import pytest
 
-from etcdpy.client import rpcs
+from etcdpy.client import Client, rpcs
 from etcdpy.proto import kv_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.ctl import without_log_lines
@@ -147,8 +147,9 @@ def watch_keys(server: Server, prefix: str, count: int) -> set[str]:
 @pytest.mark.parametrize("is_ours", [True, False], ids=["ours", "etcdctl"])
 def test_lease_expires_while_the_server_is_down(candidate: Kind, tmp_path: Path, is_ours: bool) -> None:
     program = OURS if is_ours else etcdctl()
-    with Server(candidate, tmp_path) as server:
-        lease = run_ok(program, server, "lease", "grant", "2").split()[1]
+    with Server(candidate, tmp_path) as server, Client(server.endpoint, timeout=1) as client:
+        # The client renews the lease as well, because a program can take longer to start than the TTL.
+        lease = f"{client.lease(2).id:016x}"
         with (
             run_in_background(program, server, "lease", "keep-alive", lease) as renewal,
             run_in_background(program, server, "lock", "name", "--ttl=2") as holder,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-import time
+import signal
 from typing import TYPE_CHECKING
 
 import pytest
@@ -195,15 +195,17 @@ def test_put_through_a_follower(reference: Kind, candidate: Kind, tmp_path: Path
     assert ours == theirs
 
 
-def test_member_works_and_stops_without_a_collector(candidate: Kind, tmp_path: Path) -> None:
+def test_member_works_and_stops_without_a_collector(
+    candidate: Kind, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The exporter then tries for longer than `stop` waits.
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "600")
     with SpanReceiver() as receiver:
         pass  # nothing listens on its port any more
     with Server(candidate, tmp_path, flags(receiver.address, EVERY)) as server:
         with Client(server.endpoint) as client:
             client.put(b"key")
-        started = time.monotonic()
-        server.stop()
-        assert time.monotonic() - started < 6
+        assert server.stop() == -signal.SIGTERM
 
 
 def test_packages_are_needed_only_if_enabled(

@@ -20,7 +20,9 @@ from etcdpy.peer.remote_member import PIPELINE_WORKERS, StreamWriter
 from etcdpy.peer.transport import PeerTransport, drop_redundant
 from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Entry, Message, MessageType, Snapshot
+from tests.http1.serving import get
 from tests.rpc.listening import LogRecorder
+from tests.rpc.listening import Peer as RawPeer
 from tests.support.streams import StreamServer
 from tests.support.waiting import wait_until
 
@@ -309,16 +311,17 @@ def test_stalled_snapshot_upload_is_aborted(monkeypatch: pytest.MonkeyPatch) -> 
     async def scenario() -> None:
         async with pair() as (one, _):
             for beginning in (b"", len(envelope).to_bytes(8, "big") + envelope + b"half"):
-
-                async def body(beginning: bytes = beginning) -> AsyncIterator[bytes]:
-                    yield beginning
-                    await asyncio.Event().wait()
-
-                async with (
-                    aiohttp.ClientSession() as session,
-                    session.post(one.url + "/raft/snapshot", headers=HEADERS, data=body()) as response,
-                ):
-                    assert response.status == (500 if beginning else 400)
+                # One write, so that the timeout cannot expire between the head and the beginning.
+                peer = await RawPeer.connect(one.url)
+                fields = [*map(": ".join, HEADERS.items()), "Content-Length: 1000000"]
+                try:
+                    status, _ = await peer.http_request(
+                        get("/raft/snapshot", *fields, method="POST") + beginning
+                    )
+                finally:
+                    peer.abort()
+                    RawPeer.open.remove(peer)
+                assert status == (500 if beginning else 400)
             assert one.member.databases == []
 
     run(scenario)

@@ -147,6 +147,7 @@ async def test_slow_reader_stops_the_sender() -> None:
 
     async with backend(send) as port, gateway(f"--endpoints={LOOPBACK}:{port}") as (listening, _):
         reader, writer = await asyncio.open_connection(LOOPBACK, listening)
+        await wait_until(lambda: sent)
         before = -1
         while sent != before:
             before = sent
