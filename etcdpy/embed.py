@@ -51,10 +51,10 @@ from etcdpy.server.report import startup_settings as config_report
 from etcdpy.server.report.metrics import member_families
 from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
+from etcdpy.server.scheduler import Scheduler
 from etcdpy.server.startup import bootstrap
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.server.startup.root_user import RootUserSetup
-from etcdpy.server.work_queue import WorkQueue
 from etcdpy.v2.extension import V2Extension
 from etcdpy.v2.http.keys import V2Api
 from etcdpy.v2.raft_statistics import Statistics
@@ -134,8 +134,7 @@ class Server:
             tokens=config.create_tokens(),
             worker=ThreadWorker(loop),
             login_worker=ThreadWorker(loop, self._logins_pool),
-            # Clients' calls run in this queue, too. An error in one of its steps must end only that call.
-            work=WorkQueue(self._loop.call_soon),
+            scheduler=Scheduler(self._loop.call_soon),
             extension=V2Extension,
         )
         with explained(databases.path):
@@ -175,7 +174,7 @@ class Server:
         """Start the member, wait until the cluster has a leader that knows it, then open the client port."""
         published = self._loop.create_future()
         background = self.member.background
-        background.on_published = lambda: None if published.done() else published.set_result(None)
+        background.publishing.on_published = lambda: None if published.done() else published.set_result(None)
         sources = StatusSources(self._metric_families, lambda: raft_status(self.member.node))
         if self.config.enable_distributed_tracing:
             self._tracing = _tracing_type()(self.config, self.api)

@@ -85,8 +85,7 @@ class WatchHub:
 
     Attributes:
         pending_revisions: the number of revisions with events for `flush` to deliver.
-        on_unsynced: called when the first watcher falls behind, so that the owner can schedule a `catch_up`
-            before its next tick.
+        on_unsynced: called when the first watcher falls behind, so that the owner can schedule `catch_up`.
     """
 
     def __init__(self, store: WatchableStore, *, progress_interval_s: float = PROGRESS_INTERVAL_S) -> None:

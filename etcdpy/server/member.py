@@ -58,6 +58,7 @@ if TYPE_CHECKING:
     from etcdpy.server.linearizable_reads import ReadDone
     from etcdpy.server.membership_changes import Connections
     from etcdpy.server.proposals import Done, RequestIds
+    from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.state import State
 
 # Proposals are refused while more committed entries than this have not been applied.
@@ -113,6 +114,7 @@ class Member:
         state: State,
         request_ids: RequestIds,
         clock: Callable[[], float],
+        scheduler: Scheduler,
         log: Logger,
     ) -> None:
         self.config = config
@@ -122,6 +124,7 @@ class Member:
         self.state = state
         self.request_ids = request_ids
         self.clock = clock
+        self.scheduler = scheduler
         self.log = log
         self.metrics = MemberMetrics()
         self.on_work: Callable[[], None] = lambda: None
@@ -589,7 +592,7 @@ class Member:
         elif proposal is None:
             return
         elif kind == "compaction" and request.physical and result.error is None:
-            self.background.when_compacted(lambda: proposal.done(result))
+            self.background.compactions.when_finished(lambda: proposal.done(result))
         else:
             proposal.done(result)
 

@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from etcdpy.server.proposals import Done, RequestIds
     from etcdpy.server.snapshots import SnapshotReader, SnapshotWriter
     from etcdpy.server.state import State
-    from etcdpy.server.work_queue import WorkQueue
 
     MemberChange = (
         pb.MemberAddRequest | pb.MemberRemoveRequest | pb.MemberUpdateRequest | pb.MemberPromoteRequest
@@ -68,14 +67,13 @@ class MemberApi:
         snapshots: SnapshotWriter,
         hashing: Hashing,
         logins: Logins,
-        work: WorkQueue,
     ) -> None:
         self._member = member
         self._reconfiguration = reconfiguration
         self._forwarding = forwarding
         self._snapshots = snapshots
         self._hashing = hashing
-        self.work = work
+        self.work = member.scheduler
         self.config = member.config
         self.cluster_id = member.cluster_id
         self.member_id = member.member_id

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from etcdpy import wal
 from etcdpy.lease.lessor import CHECKPOINT_INTERVAL_S
@@ -20,9 +20,9 @@ if TYPE_CHECKING:
     from concurrent.futures import Executor
 
     from etcdpy.auth import Tokens
+    from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.snapshots import Worker
     from etcdpy.server.startup.databases import Databases
-    from etcdpy.server.work_queue import WorkQueue
 
 T = TypeVar("T")
 
@@ -51,7 +51,7 @@ class Platform:
         files: the file system of the write-ahead log and of raft snapshots.
         tokens: the implementation that `--auth-token` selects.
         worker: runs long jobs in threads. `login_worker` runs those that hash passwords.
-        work: runs long reads in short steps on the event loop.
+        scheduler: runs long work in short steps on the event loop.
         extension: class of the replicated data that another package adds.
     """
 
@@ -64,9 +64,15 @@ class Platform:
     tokens: Tokens
     worker: Worker
     login_worker: Worker
-    work: WorkQueue
+    scheduler: Scheduler
     limits: Limits = DEFAULT_LIMITS
     extension: type[Extension] = Extension
+
+
+class Timer(Protocol):
+    """Runs callbacks on the event loop after a delay."""
+
+    def call_later(self, delay_s: float, callback: Callable[[], None]) -> object: ...
 
 
 class MemberLoop:

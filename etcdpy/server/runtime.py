@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Protocol
 from etcdpy.auth import AuthError
 from etcdpy.backend import BackendError, explained
 from etcdpy.cluster.membership import CorruptMembership
+from etcdpy.logs.logger import duration_text
 from etcdpy.mvcc import MvccError
 from etcdpy.server.background.cluster_version import PeerVersions
 from etcdpy.server.background.corruption_check import CorruptionMonitor, PeerHashes
@@ -30,6 +31,8 @@ from etcdpy.server.snapshots import SnapshotWriter
 from etcdpy.server.startup.bootstrap import bootstrap, build_state
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdpy.cluster.bootstrap import Cluster
     from etcdpy.config.settings import Config
     from etcdpy.logs.logger import Logger
@@ -41,6 +44,8 @@ if TYPE_CHECKING:
     from etcdpy.server.state import State
 
 NS_PER_S = 1_000_000_000
+# Work that keeps the event loop busy for longer is logged.
+BLOCKED_S = 0.1
 
 
 class PeerCalls(Forwarding, PeerVersions, PeerHashes, Protocol):
@@ -78,11 +83,13 @@ class Runtime:
             parts.state,
             RequestIds(parts.identity.member_id, platform.unix_ns() // 1_000_000),
             platform.clock,
+            platform.scheduler,
             log,
         )
         platform.loop.attach(self.member.run)
+        platform.scheduler.guard = self._run_job
         self.member.install_snapshot = self._install_snapshot
-        self.hashing = Hashing(self.member, platform.work)
+        self.hashing = Hashing(self.member)
         self.snapshots = SnapshotWriter(self.member, config.data_dir / "member" / "snap", platform.worker)
 
     def connect(self, disk: Disk, transport: Transport, connections: Connections, calls: PeerCalls) -> None:
@@ -99,7 +106,6 @@ class Runtime:
             self.snapshots,
             self.hashing,
             Logins(member, platform.login_worker),
-            platform.work,
         )
 
     def start(self) -> None:
@@ -115,12 +121,28 @@ class Runtime:
         member, clock = self.member, self._platform.clock
         if member.is_stopped:
             return
+        self._check_delay(clock() - when)
         self.raft_loop.tick()
         interval_s, now = member.config.heartbeat_interval_ms / 1000, clock()
         # After a pause of the process, the missed ticks are not repeated, because they would depose a leader.
         # The messages that arrived during the pause are read before the next tick, which may revoke leases.
         next_at = max(when + interval_s, now + interval_s / 2)
         self._platform.loop.call_later(next_at - now, partial(self._tick_at, next_at))
+
+    def _check_delay(self, delay_s: float) -> None:
+        """Record how late a tick is. If the event loop was blocked, log by which work."""
+        member = self.member
+        member.metrics.loop_delays_s.observe(max(delay_s, 0.0))
+        work, took_s = member.scheduler.take_longest()
+        if max(delay_s, took_s) > BLOCKED_S:
+            if took_s < delay_s / 2:
+                work, took_s = "requests, or a pause of the process", delay_s
+            member.log.warn("event loop was blocked", work=work, took=duration_text(took_s))
+
+    def _run_job(self, step: Callable[[], None]) -> None:
+        """Run the step of a job, unless the member has stopped: its backend may be closed."""
+        if not self.member.is_stopped:
+            self.member.run(step)
 
     def _maybe_campaign(self) -> None:
         """Campaign at once if this member is the only voter, instead of after an election timeout."""

@@ -25,7 +25,6 @@ from etcdpy.server import member
 from etcdpy.server.background.hashing import Hashing
 from etcdpy.server.errors import TooManyRequests
 from etcdpy.server.peer_api import PeerApi
-from etcdpy.server.work_queue import WorkQueue
 from etcdpy.wal import files
 from tests.support.client import Client, Refusal
 from tests.support.inprocess import cluster, configurations, put, run
@@ -216,9 +215,7 @@ def test_lease_is_renewed_without_waiting_if_the_feature_gate_is_on(
             waits: list[object] = []
             monkeypatch.setattr(server.member, "when_caught_up", waits.append)
             answers: list[int] = []
-            peering = PeerApi(
-                server.member, Hashing(server.member, WorkQueue(asyncio.get_running_loop().call_soon))
-            )
+            peering = PeerApi(server.member, Hashing(server.member))
             peering.api = server.api
             for lease in (7, 8):
                 data = pb.LeaseKeepAliveRequest(ID=lease).SerializeToString()

@@ -90,7 +90,7 @@ class Life:
 
     async def compacted(self) -> None:
         finished = asyncio.get_running_loop().create_future()
-        self._member.background.when_compacted(lambda: finished.set_result(None))
+        self._member.background.compactions.when_finished(lambda: finished.set_result(None))
         await asyncio.wait_for(finished, WAIT_S)
 
     async def flushed(self) -> None:

@@ -79,7 +79,7 @@ def test_failed_snapshot_write_stops_the_member_and_names_the_file(tmp_path: Pat
         server = await embed.start(config, Logger(Level.ERROR, [sink]))
         try:
             background: Any = server.member.background
-            background._storage._files.directory = tmp_path / "member" / "lock" / "below a file"
+            background._snapshots._storage._files.directory = tmp_path / "member" / "lock" / "below a file"
             async with asyncio.timeout(30):
                 while not server.failed.done():
                     await put(server, b"k", b"")

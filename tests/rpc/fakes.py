@@ -29,7 +29,7 @@ from etcdpy.server.apply.txn import apply_delete_range, apply_put, apply_txn
 from etcdpy.server.errors import NotSupported, ServerError
 from etcdpy.server.proposals import Done, RequestIds, Result
 from etcdpy.server.report.counters import MemberMetrics
-from etcdpy.server.work_queue import WorkQueue
+from etcdpy.server.scheduler import Scheduler
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -263,7 +263,7 @@ class FakeMember:
         self.state = FakeState(backend, store, WatchHub(store), lessor, auth, PermissionChecks(auth, lessor))
         self.state.lessor.promote(0.0, 0.0)
         self.request_ids = RequestIds(self.member_id, 1)
-        self.work = WorkQueue(call_soon)
+        self.work = Scheduler(call_soon)
         self.clock = time.monotonic
         self.metrics = MemberMetrics()
 

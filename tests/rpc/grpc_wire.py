@@ -13,7 +13,7 @@ from etcdpy.rpc.grpc.http2_calls import GrpcConnection
 from etcdpy.rpc.grpc.router import Kind, Method, Router
 from etcdpy.rpc.port.port import Port, PortLimits
 from etcdpy.rpc.port.timer_wheel import TimerWheel
-from etcdpy.server.work_queue import WorkQueue
+from etcdpy.server.scheduler import Scheduler
 from tests.http2 import wire
 from tests.rpc.clocks import FakeClock
 
@@ -60,11 +60,11 @@ class NoMember:
     state = SimpleNamespace(auth=SimpleNamespace(is_enabled=False))
 
     scheduled: ClassVar[list[Callable[[], None]]] = []
-    work = WorkQueue(scheduled.append)
+    work = Scheduler(scheduled.append)
 
     @classmethod
     def run_scheduled(cls) -> None:
-        """Run all steps of the work queue."""
+        """Run all steps of the scheduler."""
         while cls.scheduled:
             cls.scheduled.pop()()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.server.background.tasks import LOG_BYTES_MAX
+from etcdpy.server.background.raft_snapshots import LOG_BYTES_MAX
 from tests.support.inprocess import cluster, leader_of, put, run
 from tests.support.waiting import wait_until
 

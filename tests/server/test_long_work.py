@@ -11,10 +11,10 @@ import pytest
 from etcdpy import embed
 from etcdpy.client import AsyncClient
 from etcdpy.mvcc import Compacted, Store
-from etcdpy.server.background.tasks import COMPACTION_HOLD_S_MAX
+from etcdpy.server.background.compaction import COMPACTION_HOLD_S_MAX
 from etcdpy.server.errors import TooManyRequests
+from etcdpy.server.scheduler import SLICE_S, Scheduler
 from etcdpy.server.snapshots import SNAPSHOT_FILES_MAX, SnapshotExpired, SnapshotReader, SnapshotWriter
-from etcdpy.server.work_queue import SLICE_S, WorkQueue
 from tests.support.waiting import wait_until
 from tests.support.worker import ImmediateWorker
 
@@ -167,7 +167,7 @@ def test_long_steps_run_in_separate_iterations_of_the_event_loop() -> None:
 
         return step
 
-    queue = WorkQueue(turns.append, clock=lambda: 2 * SLICE_S * len(done))
+    queue = Scheduler(turns.append, clock=lambda: 2 * SLICE_S * len(done))
     for name in "abc":
         queue.run(work(name))
     assert done == ["a"]
@@ -185,7 +185,7 @@ def test_long_steps_run_in_separate_iterations_of_the_event_loop() -> None:
 def test_a_failed_step_does_not_stop_later_steps() -> None:
     turns: list[Callable[[], None]] = []
     done: list[int] = []
-    queue = WorkQueue(turns.append, clock=lambda: 0.0)
+    queue = Scheduler(turns.append, clock=lambda: 0.0)
     queue.add(lambda: done.append(1 // 0))
     queue.add(lambda: done.append(1))
     with pytest.raises(ZeroDivisionError):

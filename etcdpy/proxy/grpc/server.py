@@ -29,7 +29,7 @@ from etcdpy.rpc.http.gateway import Gateway
 from etcdpy.rpc.http.http_router import HttpRouter
 from etcdpy.rpc.http.metrics import MetricsEndpoint
 from etcdpy.rpc.port.listeners import Listeners, port_limits
-from etcdpy.server.work_queue import WorkQueue
+from etcdpy.server.scheduler import Scheduler
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator
@@ -70,7 +70,7 @@ class RoutedProxy:
 
     def __init__(self, cluster: ClusterClient) -> None:
         self._cluster = cluster
-        self.work = WorkQueue(asyncio.get_running_loop().call_soon)
+        self.work = Scheduler(asyncio.get_running_loop().call_soon)
 
     @property
     def leader_id(self) -> int:

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 BATCH_BYTES: Final = 16 * 1024
 # Larger replies are checked against the limits for unread responses.
 LARGE_REPLY_BYTES: Final = 16 * 1024
-# Messages of one request that are handled in one step of the work queue.
+# Messages of one request that are handled in one step of the scheduler.
 MESSAGES_PER_STEP: Final = 8
 _PREPARED_FAILURES_MAX: Final = 512
 _PREPARED_TEXT_MAX: Final = 256
@@ -352,7 +352,7 @@ class Http2Call(Call):
         self._closed = False
         self._request_end = _END_DELIVERED if is_whole else _NOT_ENDED
         self._is_working = False
-        """The next messages are delivered by the work queue."""
+        """The next messages are delivered by the scheduler."""
         self._sent_headers = False
         self._started = is_whole
         """The only request message was passed to the method."""
@@ -381,7 +381,7 @@ class Http2Call(Call):
             self.abort(TOO_MANY_REQUEST_BYTES)
 
     def _deliver_next(self) -> None:
-        """Deliver one message. Further ones, and compressed ones, are left to the work queue, because a few
+        """Deliver one message. Further ones, and compressed ones, are left to the scheduler, because a few
         bytes can contain much work.
         """
         if self._deliver_messages(1, inflate=False):
@@ -390,7 +390,7 @@ class Http2Call(Call):
             self._connection.work.run(self._work)
 
     def _work(self) -> None:
-        """Deliver some messages; a step of the work queue."""
+        """Deliver some messages; a step of the scheduler."""
         if self._deliver_messages(MESSAGES_PER_STEP, inflate=True):
             self._connection.work.add(self._work)
         else:

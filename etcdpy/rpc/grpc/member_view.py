@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.proposals import Done, RequestIds
     from etcdpy.server.report.counters import MemberMetrics
+    from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.state import State
-    from etcdpy.server.work_queue import WorkQueue
 
 
 class LimitsView(Protocol):
@@ -103,7 +103,7 @@ class RoutedMember(Protocol):
         fails."""
 
     @property
-    def work(self) -> WorkQueue:
+    def work(self) -> Scheduler:
         """Queue for long reads, which run in steps."""
 
 

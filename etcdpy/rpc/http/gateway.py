@@ -36,7 +36,7 @@ from etcdpy.rpc.http.gateway_json import (
 )
 from etcdpy.rpc.http.gateway_routes import ROUTES
 from etcdpy.rpc.http.gateway_websocket import WebSocketCall, browser_token
-from etcdpy.server.work_queue import SLICE_S
+from etcdpy.server.scheduler import SLICE_S
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -233,7 +233,7 @@ class KV(Service):
             self.send_result(call, result)
 
     def _run_read(self, call: Call, read: Callable[[], None], *, is_serializable: bool) -> None:
-        """Run a read that may take long in the work queue; a linearizable one after it has been confirmed."""
+        """Run a read that may take long in the scheduler; a linearizable one after it has been confirmed."""
         step = partial(run_read, call, read)
         if is_serializable:
             self._member.work.run(step)

@@ -1,6 +1,6 @@
 """Responses that are sent while their keys are read: RangeStream, and large responses to Range and Txn.
 
-The keys are read in chunks, each in a step of the member's work queue, and only as fast as the client
+The keys are read in chunks, each in a step of the member's scheduler, and only as fast as the client
 receives them. The response to a Range or a Txn is one message, and gRPC sends the length first. So the keys
 are read twice: once to measure them, once to send them.
 """
@@ -105,7 +105,7 @@ class PagedRead:
             on_read(success)
 
     def _schedule(self, step: Callable[[], None]) -> None:
-        """Run a step in the member's work queue. Does nothing if one is scheduled already."""
+        """Run a step in the member's scheduler. Does nothing if one is scheduled already."""
         if not self._is_scheduled:
             self._is_scheduled = True
             self._member.work.add(lambda: self._run(step))

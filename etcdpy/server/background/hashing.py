@@ -14,7 +14,6 @@ if TYPE_CHECKING:
 
     from etcdpy.mvcc import HashJob, HashKV, Store
     from etcdpy.server.member import Member
-    from etcdpy.server.work_queue import WorkQueue
 
     Done = Callable[[Any, Exception | None], None]
 
@@ -29,16 +28,17 @@ class _Request:
         self.name = name
         self.store = store
         self.start = start
+        self.running: HashJob[object] | None = None
         self.callers: list[Done] = []
 
 
 class Hashing:
     """Computes hashes one at a time for clients, peers and corruption checks."""
 
-    def __init__(self, member: Member, work: WorkQueue) -> None:
+    def __init__(self, member: Member) -> None:
         self._member = member
-        self._work = work
         self._waiting: deque[_Request] = deque()
+        self._job = member.scheduler.job("hashes", self._step, self._waiting.__len__)
 
     def hash_kv(self, revision: int, done: Callable[[HashKV | None, Exception | None], None]) -> None:
         """Compute HashKV at a revision, or at the current one if it is 0."""
@@ -74,38 +74,30 @@ class Hashing:
             return
         request.callers.append(done)
         self._waiting.append(request)
-        if len(self._waiting) == 1:
-            self._begin()
+        if len(self._waiting) == 1 and self._step():
+            self._job.wake()
 
-    def _begin(self) -> None:
-        """Start the first waiting hash."""
+    def _step(self) -> bool:
+        """Do a step of the first waiting hash. Return whether there is more to do."""
+        if not self._waiting:
+            return False
         request = self._waiting[0]
         try:
             if self._member.state.store is not request.store:
                 raise Stopped  # a snapshot from the leader has replaced the store
-            job = request.start()
+            if request.running is None:
+                request.running = request.start()
+            if request.running.step():
+                return True
         except (MvccError, BackendError, Stopped) as error:
             self._end(None, error)
         else:
-            self._step(request, job)
-
-    def _step(self, request: _Request, job: HashJob[object]) -> None:
-        try:
-            if self._member.state.store is not request.store:
-                raise Stopped
-            if job.step():
-                self._work.add(lambda: self._member.run(lambda: self._step(request, job)))
-                return
-        except (MvccError, Stopped) as error:
-            job.close()
-            self._end(None, error)
-        else:
-            job.close()
-            self._end(job.result, None)
+            self._end(request.running.result, None)
+        return bool(self._waiting)
 
     def _end(self, result: object, error: Exception | None) -> None:
-        callers = self._waiting.popleft().callers
-        if self._waiting:
-            self._work.add(lambda: self._member.run(self._begin))
-        for done in callers:
+        request = self._waiting.popleft()
+        if request.running is not None:
+            request.running.close()
+        for done in request.callers:
             done(result, error)

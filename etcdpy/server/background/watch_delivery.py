@@ -11,8 +11,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from etcdpy.server.background.tasks import Timer
     from etcdpy.server.member import Member
+    from etcdpy.server.platform import Timer
 
 # Time for sending and reading one response, measured with server and clients on the same two processors.
 RESPONSE_S = 0.000_002_5
@@ -32,6 +32,8 @@ class WatchDelivery:
         self._is_scheduled = False
         self._measured_responses = 0
         self._measured_events = 0
+        hub = member.state.hub  # it stays the same when a snapshot is received
+        hub.on_unsynced = member.scheduler.job("watches", self._catch_up, lambda: hub.slow_watchers).wake
 
     def deliver(self) -> None:
         """Deliver the collected events now, or schedule their delivery."""
@@ -44,7 +46,7 @@ class WatchDelivery:
             self._is_scheduled = True
             self._timer.call_later(pause_s, self._flush)
 
-    def catch_up(self) -> bool:
+    def _catch_up(self) -> bool:
         """Send events to some of the watchers that are behind. Return whether there are more."""
         started = self._member.clock()
         has_more = self._member.state.hub.catch_up()

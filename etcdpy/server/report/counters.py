@@ -96,6 +96,7 @@ class MemberMetrics:
         self.requests = RequestTimes()
         self.reads = ReadTimes()
         self.watching = WatchTimes()
+        self.loop_delays_s = Histogram(doubling(0.001, 14))
         self.slow_applies = 0
         self.leader_changes = 0
         self.proposals_failed = 0

@@ -209,6 +209,18 @@ METRICS: Mapping[str, tuple[str, str]] = {
         "The total latency distributions of v3 snapshot save",
     ),
     "etcd_snap_fsync_duration_seconds": ("histogram", "The latency distributions of fsync called by snap."),
+    "etcdpy_event_loop_delay_seconds": (
+        "histogram",
+        "How late the event loop has run the timer of heartbeats.",
+    ),
+    "etcdpy_scheduler_backlog": (
+        "gauge",
+        "Calls, entries, leases, watchers, revisions or hashes that wait for long work of this kind.",
+    ),
+    "etcdpy_scheduler_busy_seconds_total": (
+        "counter",
+        "Time that the event loop has spent on long work of this kind.",
+    ),
     # Metrics of earlier releases, which etcd 3.7 does not have.
     "etcd_debugging_mvcc_range_total": ("counter", "Deprecated: use etcd_mvcc_range_total."),
     "etcd_debugging_store_reads_total": ("counter", "Deprecated: always 0. Use /v2/stats/store."),

@@ -32,6 +32,7 @@ def member_families(member: Member, storage: RaftStorage, unix_s: float) -> Iter
     yield from _identity(member)
     yield from _raft(member)
     yield from _applying(member)
+    yield from _scheduler(member)
     yield from _requests(member)
     yield from _mvcc(member)
     yield from _compaction(member, unix_s)
@@ -110,6 +111,16 @@ def _applying(member: Member) -> Iterator[Family]:
         op = "unknown" if kind == "auth_status" else _go_name(kind)  # as in etcd
         durations.add_histogram(histogram, labels(version="v3", op=op, success=_go_bool(success)))
     yield durations
+
+
+def _scheduler(member: Member) -> Iterator[Family]:
+    yield times("etcdpy_event_loop_delay_seconds", member.metrics.loop_delays_s)
+    backlog, busy = family("etcdpy_scheduler_backlog"), family("etcdpy_scheduler_busy_seconds_total")
+    for work in member.scheduler.kinds:
+        backlog.add(work.backlog(), labels(kind=work.name))
+        busy.add(work.busy_s, labels(kind=work.name))
+    yield backlog
+    yield busy
 
 
 def _requests(member: Member) -> Iterator[Family]:

@@ -24,8 +24,8 @@ from etcdpy.server.member import Member
 from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.platform import Limits, MemberLoop, Platform
 from etcdpy.server.runtime import Runtime
+from etcdpy.server.scheduler import Scheduler
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
-from etcdpy.server.work_queue import WorkQueue
 from etcdpy.testing.simulation.backend import Database, MemoryBackend
 from etcdpy.testing.simulation.checkers import MemberView
 from etcdpy.testing.simulation.disk import PowerLost, SimDisk
@@ -260,7 +260,7 @@ class Process:
             tokens=SimTokens(world.clock, world.rng),
             worker=self,
             login_worker=self,
-            work=WorkQueue(self.call_soon, world.clock.time),
+            scheduler=Scheduler(self.call_soon, world.clock.time),
             limits=world.limits,
             extension=V2Extension,
         )

@@ -1,0 +1,115 @@
+"""Runs the compactions of the store as a job, and proposes the automatic ones."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.background.auto_compaction import AutoCompactor
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.server.member import Member
+    from etcdpy.server.platform import Timer
+    from etcdpy.server.proposals import Result
+
+# A compaction pauses while more operations than this wait to be written: clients' writes come first.
+COMPACTION_OPERATIONS_MAX = 10_000
+# A compaction waits this long for reads that still need what it removes; then they fail. Otherwise a client
+# that stops reading would keep the database growing.
+COMPACTION_HOLD_S_MAX = 60.0
+# It does not wait at all once the pages in use fill this share of the quota: writes are more important.
+COMPACTION_HOLD_QUOTA_SHARE = 0.8
+
+
+class Compactions:
+    """Removes the records of compacted revisions, `--compaction-batch-limit` in each step."""
+
+    def __init__(self, member: Member, timer: Timer) -> None:
+        self._member = member
+        self._timer = timer
+        config = member.config
+        self._automatic = AutoCompactor(config.auto_compaction_mode, config.compaction_retention, member.log)
+        self._started_at: float | None = None
+        self._held_since: float | None = None
+        self._is_sleeping = False
+        self._callbacks: list[Callable[[], None]] = []
+        self._job = member.scheduler.job("compaction", self._step, self._backlog)
+        self.resume()
+
+    def resume(self) -> None:
+        """Start or continue the removal of records, if a compaction is waiting for that."""
+        if (self._member.state.store.compactor.is_pending or self._callbacks) and not self._is_sleeping:
+            self._job.wake()
+
+    def when_finished(self, done: Callable[[], None]) -> None:
+        """Call `done` when all scheduled compactions have finished."""
+        if self._member.state.store.compactor.is_pending:
+            self._callbacks.append(done)
+        else:
+            done()
+
+    def tick(self, now: float) -> None:
+        """Continue a compaction that had to wait. On the leader, propose one if it is due."""
+        self.resume()
+        member = self._member
+        revision = self._automatic.due(now, member.state.store.revision) if member.is_leader else None
+        if revision is None:
+            return
+
+        def compacted(result: Result) -> None:
+            self._automatic.finished(member.clock(), revision, result.error)
+
+        member.propose_as_leader("compaction", pb.CompactionRequest(revision=revision), compacted)
+
+    def _backlog(self) -> int:
+        """Return the number of revisions that are compacted, but may still have records to be removed."""
+        compactor = self._member.state.store.compactor
+        return max(compactor.revision, 0) - max(compactor.finished_revision, 0)
+
+    def _step(self) -> bool:
+        member = self._member
+        config, state, began = member.config, member.state, member.clock()
+        if self._started_at is None:
+            self._started_at = began
+        if state.backend.pending_operations > COMPACTION_OPERATIONS_MAX or self._waits_for_reads(began):
+            return False
+        has_more = state.store.compactor.step(min(config.compaction_batch_limit, member.scheduler.rows_max))
+        state.store.metrics.compaction_pauses_ms.observe(1000 * (member.clock() - began))
+        if has_more:
+            self._is_sleeping = True
+            self._timer.call_later(config.compaction_sleep_interval_s, self._end_sleep)
+        else:
+            self._finish(self._started_at)
+        return False
+
+    def _end_sleep(self) -> None:
+        self._is_sleeping = False
+        self.resume()
+
+    def _finish(self, started_at: float) -> None:
+        metrics, now = self._member.state.store.metrics, self._member.clock()
+        metrics.compactions_ms.observe(1000 * (now - started_at))
+        metrics.compaction_ended_at = now
+        self._started_at = None
+        callbacks, self._callbacks = self._callbacks, []
+        for done in callbacks:
+            done()
+
+    def _waits_for_reads(self, now: float) -> bool:
+        """Return whether the compaction has to wait for reads in progress. If it cannot, they fail."""
+        state = self._member.state
+        if not state.store.compactor.is_held:
+            self._held_since = None
+            return False
+        if self._held_since is None:
+            self._held_since = now
+        is_nearly_full = (
+            0 < COMPACTION_HOLD_QUOTA_SHARE * state.quota.limit_bytes <= state.backend.size_in_use_bytes
+        )
+        if now - self._held_since < COMPACTION_HOLD_S_MAX and not is_nearly_full:
+            return True
+        self._held_since = None
+        state.store.compactor.break_holds()
+        return False

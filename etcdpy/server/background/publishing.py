@@ -1,0 +1,56 @@
+"""Publishes the name and the client URLs of this member to the cluster, once after each start."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.proto.membership_pb2 import ClusterMemberAttrSetRequest
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.server.member import Member
+    from etcdpy.server.proposals import Result
+
+
+class Publishing:
+    """Proposes the attributes of a member until that succeeds.
+
+    Attributes:
+        is_published: whether the cluster knows the name and client URLs of this member.
+        on_published: called when it does.
+    """
+
+    def __init__(self, member: Member) -> None:
+        self._member = member
+        self._is_publishing = False
+        self.is_published = False
+        self.on_published: Callable[[], None] = lambda: None
+
+    def maybe_publish(self) -> None:
+        """Propose the attributes, if there is a leader and that is still necessary."""
+        member = self._member
+        if self.is_published or self._is_publishing or not member.leader_id:
+            return
+        self._is_publishing = True
+        request = ClusterMemberAttrSetRequest(member_ID=member.member_id)
+        request.member_attributes.name = member.config.name
+        request.member_attributes.client_urls.extend(member.config.advertise_client_urls)
+        member.propose_internal("cluster_member_attr_set", request, self._published)
+
+    def _published(self, result: Result) -> None:
+        self._is_publishing = False
+        if result.error is not None:
+            self._member.log.warn(
+                "failed to publish local member to cluster through raft", error=result.error
+            )
+            return
+        self.is_published = True
+        self._member.log.info(
+            "published local member to cluster through raft",
+            **{
+                "local-member-id": f"{self._member.member_id:x}",
+                "cluster-id": f"{self._member.cluster_id:x}",
+            },
+        )
+        self.on_published()

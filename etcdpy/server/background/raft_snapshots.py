@@ -1,0 +1,110 @@
+"""Writes raft snapshots, and removes the entries that they cover from the log in memory."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.proto.raft_pb2 import Snapshot
+from etcdpy.raft import codec as raft_codec
+from etcdpy.raft.tracker import ProgressState
+
+if TYPE_CHECKING:
+    from etcdpy.backend import BackendError
+    from etcdpy.server.disk.log_writer import Disk, RaftStorage
+    from etcdpy.server.member import Member
+
+# When the log in memory is larger, a raft snapshot is written and the older half of the log is removed.
+LOG_BYTES_MAX = 64 << 20
+# The same limit while a connected follower still needs the older half.
+LOG_BYTES_MAX_FOR_FOLLOWERS = 256 << 20
+# How long the log is kept after a follower has received a snapshot, because it needs the entries after it.
+LOG_KEPT_AFTER_SNAPSHOT_S = 30.0
+
+
+class RaftSnapshots:
+    """Decides when a member writes a raft snapshot, and how much of the log it keeps."""
+
+    def __init__(self, member: Member, storage: RaftStorage, disk: Disk) -> None:
+        self._member = member
+        self._storage = storage
+        self._disk = disk
+        self._is_snapshotting = False
+        self._snapshot_at_bytes = LOG_BYTES_MAX
+
+    def maybe_snapshot(self) -> None:
+        """Start a snapshot if enough entries or bytes have been applied since the last one."""
+        if self._is_snapshotting:
+            return
+        member = self._member
+        behind = member.applied_index - self._storage.snapshot_index
+        if behind > member.config.snapshot_count or (
+            behind > 0 and member.node.log_bytes > self._snapshot_at_bytes
+        ):
+            self._snapshot()
+
+    def _snapshot(self) -> None:
+        """Flush the backend, then write a raft snapshot of the flushed state and truncate the log."""
+        self._is_snapshotting = True
+        member = self._member
+        snapshot = member.node.create_snapshot(
+            member.applied_index,
+            member.node.conf_state,
+            member.state.extension.snapshot_data(),
+        )
+        encoded = Snapshot.FromString(raft_codec.encode_snapshot(snapshot))
+        member.state.backend.flush(lambda error: self._flushed(encoded, error))
+
+    def _flushed(self, snapshot: Snapshot, error: BackendError | None) -> None:
+        if error is None:
+            self._write_snapshot(snapshot)
+        else:  # a received snapshot has replaced the backend, or the member will stop
+            self._is_snapshotting = False
+
+    def _write_snapshot(self, snapshot: Snapshot) -> None:
+        member, index = self._member, snapshot.metadata.index
+
+        def written(error: Exception | None) -> None:
+            self._is_snapshotting = False
+            if error is None:
+                member.log.info("saved snapshot", **{"snapshot-index": index})
+            else:
+                member.fail("failed to save a snapshot", error)
+
+        if self._disk.submit(self._storage.snapshot_job(snapshot), written):
+            written(None)
+        self._compact_log(index)
+        self._snapshot_at_bytes = max(LOG_BYTES_MAX, member.node.log_bytes + LOG_BYTES_MAX // 2)
+
+    def _compact_log(self, covered: int) -> None:
+        """Remove entries from memory that are in the snapshot at `covered`, except for the last ones.
+
+        Followers that lag a little receive those instead of the whole database.
+        """
+        member, node = self._member, self._member.node
+        is_too_large = node.log_bytes > LOG_BYTES_MAX_FOR_FOLLOWERS
+        end = covered - member.config.snapshot_catchup_entries
+        if node.log_bytes > LOG_BYTES_MAX:
+            by_size = min(covered, node.find_compaction_index(LOG_BYTES_MAX // 2))
+            end = max(end, by_size if is_too_large else min(by_size, self._replicated_index()))
+        if end >= node.first_index and (is_too_large or not self._is_log_needed()):
+            node.compact(end)
+
+    def _replicated_index(self) -> int:
+        """Return the index of the last entry that all connected followers have."""
+        status = self._member.node.status()
+        followers = status.progress_by_id.values()
+        return min(
+            (
+                follower.match
+                for follower in followers
+                if follower.is_active and follower.state is ProgressState.REPLICATE
+            ),
+            default=status.applied,
+        )
+
+    def _is_log_needed(self) -> bool:
+        """Return whether a follower receives a snapshot, or has just done so and needs the next entries."""
+        member, sent_at = self._member, self._member.snapshot_sent_at
+        return member.outgoing_snapshots > 0 or (
+            sent_at is not None and member.clock() - sent_at < LOG_KEPT_AFTER_SNAPSHOT_S
+        )

@@ -1,0 +1,172 @@
+"""The scheduler of all long work of a member.
+
+A member has one event loop, so a long step would stop heartbeats, renewals and health checks. Work that grows
+with the data is therefore done in steps, each of which visits about `rows_max` rows. In one iteration of the
+event loop, the scheduler runs the steps of one kind of work for `SLICE_S`. The kinds take turns. Everything
+else, such as raft messages and renewals, runs in each iteration, so it waits for one slice at most. If
+nothing else is to be done, the slices follow each other without a pause.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from time import perf_counter
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+SLICE_S: Final = 0.003
+# Rows of the database, or items in memory, that one step visits. Tombstones count too. Writing so many keys
+# takes five to ten milliseconds, reading them one.
+ROWS_MAX: Final = 1024
+
+# The kind of the steps that belong to one call of a client, such as those of a large range.
+CALLS: Final = "calls"
+
+
+class Work:
+    """One kind of work, with its waiting steps.
+
+    Attributes:
+        name: its label in metrics and log lines.
+        backlog: returns how many items wait, such as calls, entries or watchers.
+        busy_s: the time that its steps have taken so far.
+    """
+
+    def __init__(self, name: str, backlog: Callable[[], int] | None = None) -> None:
+        self.name = name
+        self.steps: deque[Callable[[], None]] = deque()
+        self.backlog: Callable[[], int] = backlog or self.steps.__len__
+        self.busy_s = 0.0
+
+
+class Scheduler:
+    """Gives the kinds of long work their turns. Steps of one kind run in the order of their arrival.
+
+    Args:
+        call_soon: schedules a callback in the next iteration of the event loop.
+        clock: monotonic time in seconds.
+
+    Attributes:
+        kinds: all kinds of work.
+        guard: runs the step of a job. A member sets it, so that an exception in a job ends the member. An
+            exception in the step of a call ends only that call.
+    """
+
+    def __init__(
+        self,
+        call_soon: Callable[[Callable[[], None]], object],
+        clock: Callable[[], float] = perf_counter,
+        *,
+        rows_max: int = ROWS_MAX,
+        slice_s: float = SLICE_S,
+    ) -> None:
+        self._call_soon = call_soon
+        self._clock = clock
+        self._slice_s = slice_s
+        self.rows_max = rows_max
+        self.guard: Callable[[Callable[[], None]], None] = _call
+        self._calls = Work(CALLS)
+        self.kinds = [self._calls]
+        self._turns: deque[Work] = deque()
+        self._is_scheduled = False
+        self._spent_s = 0.0  # by `run` since the last slice
+        self._longest_name = ""
+        self._longest_s = 0.0
+
+    def job(self, name: str, step: Callable[[], bool], backlog: Callable[[], int]) -> Job:
+        """Add a kind of work that one job does. `step` returns whether it could continue at once."""
+        work = Work(name, backlog)
+        self.kinds.append(work)
+        return Job(self, work, step)
+
+    def add(self, step: Callable[[], None]) -> None:
+        """Run the step of a call in a later iteration."""
+        self.enqueue(self._calls, step)
+
+    def run(self, step: Callable[[], None]) -> None:
+        """Run the step of a call now, or later if other calls are waiting or have used up their time."""
+        calls = self._calls
+        if calls.steps or self._spent_s > self._slice_s:
+            self.enqueue(calls, step)
+            return
+        began = self._clock()
+        try:
+            step()
+        finally:
+            took_s = self._clock() - began
+            calls.busy_s += took_s
+            self._spent_s += took_s
+            if self._spent_s > self._slice_s:
+                self.note(CALLS, took_s)
+                self._schedule()
+
+    def enqueue(self, work: Work, step: Callable[[], None]) -> None:
+        """Run a step in a later iteration, when its kind has its turn."""
+        if not work.steps and work not in self._turns:
+            self._turns.append(work)
+        work.steps.append(step)
+        self._schedule()
+
+    def note(self, name: str, took_s: float) -> None:
+        """Record a piece of work for `take_longest`. Also for work that runs outside of the scheduler."""
+        if took_s > self._longest_s:
+            self._longest_name, self._longest_s = name, took_s
+
+    def take_longest(self) -> tuple[str, float]:
+        """Return name and duration of the longest piece of work since the last call."""
+        longest = self._longest_name, self._longest_s
+        self._longest_name, self._longest_s = "", 0.0
+        return longest
+
+    def _schedule(self) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._call_soon(self._run_slice)
+
+    def _run_slice(self) -> None:
+        self._is_scheduled = False
+        self._spent_s = 0.0
+        if not self._turns:
+            return
+        work, began = self._turns[0], self._clock()
+        try:
+            while work.steps:
+                work.steps.popleft()()
+                if self._clock() - began >= self._slice_s:
+                    break
+        finally:
+            took_s = self._clock() - began
+            work.busy_s += took_s
+            self.note(work.name, took_s)
+            self._turns.popleft()
+            if work.steps:
+                self._turns.append(work)
+            if self._turns:
+                self._schedule()
+
+
+class Job:
+    """Long work of the member itself. After `wake` its steps run until one returns False."""
+
+    def __init__(self, scheduler: Scheduler, work: Work, step: Callable[[], bool]) -> None:
+        self._scheduler = scheduler
+        self._work = work
+        self._step = step
+
+    def wake(self) -> None:
+        """Schedule the next step, unless it is scheduled already."""
+        if not self._work.steps:
+            self._scheduler.enqueue(self._work, self._run_guarded)
+
+    def _run_guarded(self) -> None:
+        self._scheduler.guard(self._run)
+
+    def _run(self) -> None:
+        if self._step():
+            self.wake()
+
+
+def _call(step: Callable[[], None]) -> None:
+    step()
