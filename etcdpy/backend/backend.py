@@ -77,6 +77,7 @@ class Backend:
         self._closed = False
         self._open = Batch()
         self._frozen = Batch()
+        self._hidden: Batch | None = None  # the open batch of the other view, while writes are staged
         self._flushing = False
         self._flush_job: Job | None = None
         self._copy: Copy | None = None
@@ -294,6 +295,31 @@ class Backend:
     def last(self, bucket: int) -> Row | None:
         """Return the last row of a bucket without long keys."""
         return self.floor(bucket, b"", b"\xff" * CHUNK)
+
+    # ---- staged writes
+
+    def begin_staging(self) -> None:
+        """Start a second open batch, for the writes of one entry that is applied in steps.
+
+        Reads, writes and flushes use one of the two at a time. The caller must not flush the staged one, nor
+        write to the other.
+        """
+        assert self._hidden is None, "writes are staged already"
+        assert self._open.is_empty, "the backend has to be flushed before writes are staged"
+        self._hidden = Batch()
+
+    def switch_view(self) -> None:
+        """Continue with the other open batch."""
+        hidden = self._hidden
+        assert hidden is not None, "no writes are staged"
+        self._hidden, self._open = self._open, hidden
+        self._open_values = hidden.values
+
+    def end_staging(self) -> None:
+        """Keep only the staged batch, which must be the current one."""
+        assert self._hidden is not None, "no writes are staged"
+        assert self._hidden.is_empty, "something was written beside the staged batch"
+        self._hidden = None
 
     # ---- batches
 

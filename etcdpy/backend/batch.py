@@ -81,6 +81,10 @@ class Batch:
         self.consistent_index = 0
         self.consistent_term = 0
 
+    @property
+    def is_empty(self) -> bool:
+        return not any(self.values)
+
     def seal(self, index: int, term: int) -> None:
         """Add the index and term of the last raft entry whose effects are in the batch."""
         self.consistent_index = index

@@ -141,6 +141,10 @@ class Lessor:
         """Return the keys of a lease in order."""
         return sorted(self._get(lease_id).keys)
 
+    def count_keys(self, lease_id: int) -> int:
+        """Return the number of keys of a lease."""
+        return len(self._get(lease_id).keys)
+
     def leases(self) -> list[Lease]:
         """Return all leases, the one with the earliest deadline first."""
         return sorted(self._leases.values(), key=lambda lease: (lease.expires_at, lease.id))

@@ -63,6 +63,8 @@ class Compaction:
 
     def step(self, limit: int) -> bool:
         """Check about `limit` records and remove those not needed; return whether there are more."""
+        if self._hash is not None and self._hash.prepare(limit):
+            return True
         rows = self._next_rows(_KEY, limit)
         if rows:
             self._remove_records(rows)

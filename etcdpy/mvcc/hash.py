@@ -16,7 +16,7 @@ from google_crc32c import extend
 from etcdpy.backend import ETCD_BUCKETS, NAMES, Backend, Bucket, Reader
 from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM
 from etcdpy.mvcc.errors import Compacted
-from etcdpy.mvcc.key_index import TOMBSTONE_BYTES, Row, Rows, entry_at
+from etcdpy.mvcc.key_index import TOMBSTONE_BYTES, Row, entry_at
 from etcdpy.mvcc.records import REVISION_BYTES, encode_main, is_tombstone, key_of, main_of
 
 if TYPE_CHECKING:
@@ -56,11 +56,13 @@ class KeepSet:
     With `with_tombstones` the set includes tombstones of exactly this revision, as compactions need it.
     """
 
-    def __init__(self, rows: Rows, revision: int, *, with_tombstones: bool) -> None:
+    def __init__(self, rows: Backend, revision: int, *, with_tombstones: bool) -> None:
         self._rows = rows
         self._revision = revision
         self._with_tombstones = with_tombstones
-        self._empty: bool | None = None
+        self._position: bytes | None = b""  # of `search`
+        self.is_empty = True
+        """Known after `search`. If the set is empty, etcd includes every record in the hash."""
 
     def flags(self, records: list[Row]) -> list[bool]:
         """Return for each record whether it is in the set. No record may be newer than the revision."""
@@ -80,14 +82,13 @@ class KeepSet:
         entry = entry_at(self._rows, newest, self._revision)
         return entry is None or entry[:REVISION_BYTES] == record[:REVISION_BYTES]
 
-    @property
-    def is_empty(self) -> bool:
-        """Whether the set is empty. If so, etcd includes every record in the hash."""
-        if self._empty is None:
-            self._empty = not any(
-                self._is_needed(newest) for _, newest in self._rows.items(_INDEX, b"", None)
-            )
-        return self._empty
+    def search(self, rows_max: int) -> bool:
+        """Look for a record of the set among the next keys. Return whether the search has to continue."""
+        if self._position is not None:
+            rows, self._position = self._rows.page(_INDEX, self._position, None, rows_max)
+            if any(self._is_needed(newest) for _, newest in rows):
+                self._position, self.is_empty = None, False
+        return self._position is not None
 
     def _is_needed(self, newest: bytes) -> bool:
         entry = entry_at(self._rows, newest, self._revision)
@@ -106,6 +107,10 @@ class RecordHash:
         self._compact_revision = compact_revision
         self._compacted = encode_main(max(compact_revision, 0) + 1)
         self._keep = keep
+
+    def prepare(self, rows_max: int) -> bool:
+        """Do a step of the work that comes before the first `add`. Return whether there is more of it."""
+        return self._compact_revision > 0 and self._keep.search(rows_max)
 
     def add(self, rows: list[Row], kept: list[bool] | None = None) -> None:
         """Add the next records. `kept` has the flags of the keep set if they are known."""
@@ -149,7 +154,10 @@ def run_job(job: HashJob[T]) -> T:
 class HashKVJob:
     """Computes HashKV at one revision, page by page. `hold` keeps compactions from removing its records."""
 
-    def __init__(self, backend: Backend, revision: int, compact_revision: int, hold: "ReadHold") -> None:
+    def __init__(
+        self, backend: Backend, revision: int, compact_revision: int, hold: "ReadHold", rows_max: int
+    ) -> None:
+        self._step_rows = min(STEP_ROWS, rows_max)
         self._backend = backend
         self._revision = revision
         self._compact_revision = compact_revision
@@ -167,7 +175,9 @@ class HashKVJob:
             raise Compacted(f"the hash at revision {self._revision} has taken too long")
         if self._position is None:
             return False
-        rows, self._position = self._backend.page(_KEY, self._position, self._end, STEP_ROWS)
+        if self._records.prepare(self._step_rows):
+            return True
+        rows, self._position = self._backend.page(_KEY, self._position, self._end, self._step_rows)
         if rows:
             self._records.add(rows)
         return self._position is not None

@@ -35,6 +35,7 @@ class KeyCounts:
         self._segment_keys_max = segment_keys_max
         self._starts: list[bytes] = []
         self._counts: list[int] = []
+        self._other_view: tuple[list[bytes], list[int]] = [], []
         for row, data in backend.items(_COUNTS):
             if len(data) != _COUNT_BYTES:
                 raise CorruptStore(f"a count of {len(data)} bytes")
@@ -50,6 +51,16 @@ class KeyCounts:
     @property
     def segments(self) -> int:
         return len(self._starts)
+
+    def begin_staging(self) -> None:
+        """Keep the present counts as a second view (`Store.begin_staging`)."""
+        self._other_view = list(self._starts), list(self._counts)
+
+    def switch_view(self) -> None:
+        """Continue with the other view."""
+        starts, counts = self._other_view
+        self._other_view = self._starts, self._counts
+        self._starts, self._counts = starts, counts
 
     def add(self, key: bytes) -> None:
         """Count a key that was created. It has to be in the index already."""

@@ -208,6 +208,13 @@ def move_attachment(backend: Backend, key: bytes, lease_before: int, lease: int)
         backend.put(_ATTACHMENTS, _LEASE.pack(lease) + key, b"")
 
 
+def attachment_bounds(lease: int) -> tuple[bytes, bytes | None]:
+    """Return the range of a lease's rows in ATTACHMENTS. Each row is the start followed by a key."""
+    start = _LEASE.pack(lease)
+    following = int.from_bytes(start, "big") + 1
+    return start, None if following >> 64 else following.to_bytes(len(start), "big")
+
+
 def attachments(backend: Backend) -> Iterator[tuple[int, bytes]]:
     """Yield all (lease, key) pairs."""
     for row, _ in backend.items(_ATTACHMENTS):

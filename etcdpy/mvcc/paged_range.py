@@ -38,6 +38,7 @@ class PagedRange:
         limit: the maximum number of keys, 0 for all.
         total: the number of keys in the range; None if all keys have to be read to count them.
         chunk_bytes: the intended size of a chunk.
+        rows_max: the most index rows that are read for one chunk.
         on_counted: called with the last key within the limit and the number of later keys, if it was counted.
     """
 
@@ -54,6 +55,7 @@ class PagedRange:
         total: int | None,
         keys_only: bool,
         chunk_bytes: int,
+        rows_max: int,
         on_counted: Callable[[bytes, int], None],
     ) -> None:
         self._backend = backend
@@ -66,6 +68,7 @@ class PagedRange:
         self._total = total
         self._keys_only = keys_only
         self._chunk_bytes = chunk_bytes
+        self._page_rows = min(PAGE_ROWS, rows_max)
         self._on_counted = on_counted
         self._last_key = key
         self.rewind()
@@ -134,7 +137,7 @@ class PagedRange:
         position = self._position
         if position is None:
             return True
-        page, next_position = self._backend.page(_INDEX, position, self._end, PAGE_ROWS)
+        page, next_position = self._backend.page(_INDEX, position, self._end, self._page_rows)
         rows = live_before(self._backend, page, self._before)
         wanted = max(self._limit - self._keys_found, 0) if self._limit else len(rows)
         self._keys_found += len(rows)

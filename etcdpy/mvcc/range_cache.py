@@ -64,6 +64,11 @@ class RangeCache:
         for cache_key in [cache_key for cache_key in self._cached if _contains(cache_key, key)]:
             self._drop(cache_key)
 
+    def clear(self) -> None:
+        """Drop all responses."""
+        for cache_key in list(self._cached):
+            self._drop(cache_key)
+
     def _drop(self, key: CacheKey) -> None:
         cached = self._cached.pop(key, None)
         if cached is not None:

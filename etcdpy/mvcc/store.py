@@ -7,19 +7,28 @@ Everything here runs on the thread that applies raft entries and is deterministi
 same bytes.
 """
 
+import sys
 from collections.abc import Iterator
 from typing import Final
 
 from etcdpy.backend import Backend, Bucket
-from etcdpy.backend.reader import AFTER
+from etcdpy.backend.reader import AFTER, PIECE_ROWS_MIN
 from etcdpy.mvcc.compaction import Compactor
 from etcdpy.mvcc.errors import Compacted, FutureRevision, RangeTooLarge
 from etcdpy.mvcc.hash import HashAllJob, HashKV, HashKVJob, run_job
 from etcdpy.mvcc.history_migration import migrate_history
 from etcdpy.mvcc.key_counts import SEGMENT_KEYS_MAX, KeyCounts
-from etcdpy.mvcc.key_index import TOMBSTONE_BYTES, KeyMeta, Row, attachments, decode_meta, entry_before
+from etcdpy.mvcc.key_index import (
+    TOMBSTONE_BYTES,
+    KeyMeta,
+    Row,
+    attachment_bounds,
+    attachments,
+    decode_meta,
+    entry_before,
+)
 from etcdpy.mvcc.metrics import StoreMetrics
-from etcdpy.mvcc.paged_range import PagedRange
+from etcdpy.mvcc.paged_range import PAGE_ROWS, PagedRange
 from etcdpy.mvcc.range_cache import RangeCache
 from etcdpy.mvcc.ranges import RangeResult, Ranges, Values, range_bound, without_values
 from etcdpy.mvcc.records import DELETE, PUT, Event, encode_main, is_tombstone, key_of, main_of
@@ -28,6 +37,7 @@ from etcdpy.wire.protobuf import encode_varint
 
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
+_ATTACHMENTS: Final = Bucket.ATTACHMENTS.value
 _CREATE_REVISION_TAG: Final = b"\x10"
 
 
@@ -37,6 +47,7 @@ class Store:
     Attributes:
         revision: the current revision. Only `WriteTxn.end` changes it.
         compact_revision: the oldest revision that can be read, -1 if nothing was compacted.
+        rows_max: the number of rows that one step of long work may visit.
         range_cache: cached responses. Every write invalidates those whose range has its key.
     """
 
@@ -46,8 +57,10 @@ class Store:
         *,
         segment_keys_max: int = SEGMENT_KEYS_MAX,
         metrics: StoreMetrics | None = None,
+        rows_max: int = sys.maxsize,
     ) -> None:
         self.backend = backend
+        self.rows_max = rows_max
         self.metrics = StoreMetrics() if metrics is None else metrics
         self.compactor = Compactor(backend, self.metrics)
         self.compact_revision = self.compactor.revision
@@ -59,6 +72,7 @@ class Store:
         self._ranges = Ranges(backend, self.counts)
         self.range_cache = RangeCache()
         self.open_txn: WriteTxn | None = None
+        self._hidden_txn: WriteTxn | None = None
 
     # Reads.
 
@@ -163,12 +177,43 @@ class Store:
             total=total,
             keys_only=keys_only,
             chunk_bytes=chunk_bytes,
+            rows_max=self.rows_max,
             on_counted=lambda last, count: self._ranges.remember_next_page(last, end, revision, count),
         )
 
-    def live_rows(self, key: bytes, range_end: bytes) -> list[Row]:
-        """Return key and index entry of all live keys of a range."""
-        return self._rows(key, range_end, 0, 0)[0]
+    def index_rows(self, key: bytes, range_end: bytes) -> Iterator[Row]:
+        """Yield key and index entry of all keys of a range, also of deleted ones. Writes may come between."""
+        if range_end:
+            yield from self._paged_rows(_INDEX, key, range_bound(key, range_end))
+        elif (entry := self.backend.get(_INDEX, key)) is not None:
+            yield key, entry
+
+    def count_rows(self, key: bytes, range_end: bytes, rows_max: int) -> int:
+        """Return the number of rows that `index_rows` yields, or `rows_max` if there are more."""
+        rows = 0
+        for _ in self.index_rows(key, range_end):
+            rows += 1
+            if rows == rows_max:
+                break
+        return rows
+
+    def read_value(self, entry: bytes) -> bytes:
+        """Return the KeyValue of a live index entry."""
+        return self._values.read_many([entry], kept=False)[0]
+
+    def attached_keys(self, lease_id: int) -> Iterator[bytes]:
+        """Yield the keys of a lease in order. Writes may come between."""
+        start, end = attachment_bounds(lease_id)
+        for row, _ in self._paged_rows(_ATTACHMENTS, start, end):
+            yield row[len(start) :]
+
+    def _paged_rows(self, bucket: int, start: bytes, end: bytes | None) -> Iterator[Row]:
+        position: bytes | None = start
+        size = PIECE_ROWS_MIN  # most ranges are short
+        while position is not None:
+            rows, position = self.backend.page(bucket, position, end, min(size, self.rows_max))
+            yield from rows
+            size = PAGE_ROWS
 
     def _rows(
         self,
@@ -294,7 +339,9 @@ class Store:
             self.check_revision(revision)
         # A running compaction removes only records that the hash leaves out; a later one has to wait.
         compacted = self.compact_revision
-        return HashKVJob(self.backend, revision or self.revision, compacted, self.compactor.hold(compacted))
+        return HashKVJob(
+            self.backend, revision or self.revision, compacted, self.compactor.hold(compacted), self.rows_max
+        )
 
     def hash(self) -> int:
         """Compute the hash of all of etcd's buckets at once; `HashAllJob` does the same in steps."""
@@ -309,3 +356,26 @@ class Store:
         assert before is None or not before.has_written, f"open transaction after {self.revision}"
         self.open_txn = WriteTxn(self)
         return self.open_txn
+
+    def begin_staging(self) -> None:
+        """Keep the writes of the open transaction apart, so that it can be interrupted.
+
+        The store then has two views: the *staged* one, in which the transaction runs, and the *public* one,
+        which has none of its writes. The staged view is the current one now. The transaction must not have
+        written yet, the backend must have been flushed, and nothing may write to the public view.
+        """
+        self.backend.begin_staging()
+        self.counts.begin_staging()
+
+    def switch_view(self) -> None:
+        """Change from the staged view to the public one, or back."""
+        if self.open_txn is not None:
+            self.open_txn.drop_events(self.rows_max)
+        self.open_txn, self._hidden_txn = self._hidden_txn, self.open_txn
+        self.backend.switch_view()
+        self.counts.switch_view()
+
+    def end_staging(self) -> None:
+        """Make the staged view, which must be the current one, the only one."""
+        assert self.open_txn is not None, "the public view is the current one"
+        self.backend.end_staging()

@@ -5,6 +5,7 @@ written. They go into the backend's open batch at once, so the transaction reads
 rolled back: the applier checks everything that can fail before it writes.
 """
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.backend import Bucket
@@ -41,25 +42,26 @@ _INDEX: Final = Bucket.INDEX.value
 class WriteTxn:
     """An open write transaction. `Store.begin` creates it, `end` closes it, and there is one at a time."""
 
-    __slots__ = ("_backend", "_events", "_main", "_metrics", "_operations", "_store")
+    __slots__ = ("_backend", "_changes", "_events", "_main", "_metrics", "_operations", "_store")
 
     def __init__(self, store: "Store") -> None:
         self._store = store
         self._backend = store.backend
         self._main = store.revision + 1
         self._events: list[Event] = []
+        self._changes = 0
         self._metrics = store.metrics
         self._operations = 0
 
     @property
     def revision(self) -> int:
         """The revision that the store would have if the transaction ended now."""
-        return self._main if self._events else self._main - 1
+        return self._main if self._changes else self._main - 1
 
     @property
     def next_revision(self) -> bytes:
         """The encoded revision of the next write."""
-        return encode_revision(self._main, len(self._events))
+        return encode_revision(self._main, self._changes)
 
     @property
     def compact_revision(self) -> int:
@@ -67,7 +69,17 @@ class WriteTxn:
 
     @property
     def has_written(self) -> bool:
-        return bool(self._events)
+        return self._changes > 0
+
+    @property
+    def has_dropped_events(self) -> bool:
+        """Whether `end` returns only a part of the events."""
+        return self._changes > len(self._events)
+
+    def drop_events(self, events_max: int) -> None:
+        """Free the events so far if they are more than `events_max`. The store has them, too."""
+        if self._changes > events_max:
+            self._events = []
 
     def finish_checks(self) -> None:
         """Count the reads of the compares and validations as a separate transaction, as etcd does."""
@@ -134,7 +146,7 @@ class WriteTxn:
         metrics.put_bytes += len(key) + len(value)
         self._operations += 1
         main, backend = self._main, self._backend
-        revision = encode_revision(main, len(self._events))
+        revision = encode_revision(main, self._changes)
         create_revision, version, lease_before, depth = main, 0, 0, 0
         previous = None
         entry = backend.get(_INDEX, key)
@@ -152,20 +164,37 @@ class WriteTxn:
             self._store.counts.add(key)
         if lease != lease_before or (lease and not is_attached(backend, key, lease)):
             move_attachment(backend, key, lease_before, lease)
+        self._changes += 1
         self._events.append(Event(PUT, key, data, main, previous is None, lease, previous))
 
     def delete_range(self, key: bytes, range_end: bytes = b"") -> int:
         """Delete the live keys of the range in key order and return their number."""
+        before = self._changes
+        for _ in self.deleting(key, range_end, False):
+            pass
+        return self._changes - before
+
+    def deleting(self, key: bytes, range_end: bytes, with_values: bool) -> Iterator[tuple[bytes, bytes]]:
+        """Delete the live keys of the range in key order, while the caller iterates.
+
+        Yield each deleted key with its last KeyValue, which is empty unless `with_values`. For each key that
+        was deleted before, yield an empty key, because such keys take time too.
+        """
         self._metrics.deletes += 1
         self._operations += 1
-        rows = self._store.live_rows(key, range_end)
-        for row_key, entry in rows:
-            self._delete(row_key, entry)
-        return len(rows)
+        if with_values:  # etcd reads them with a range of their own
+            self._metrics.ranges += 1
+            self._operations += 1
+        for row_key, entry in self._store.index_rows(key, range_end):
+            if len(entry) == TOMBSTONE_BYTES:
+                yield b"", b""
+            else:
+                self._delete(row_key, entry)
+                yield row_key, self._store.read_value(entry) if with_values else b""
 
     def _delete(self, key: bytes, entry: bytes) -> None:
         backend = self._backend
-        revision = encode_revision(self._main, len(self._events))
+        revision = encode_revision(self._main, self._changes)
         _, _, lease, depth = decode_live_entry(entry)
         link(backend, revision, entry, depth + 1)
         backend.put(_KEY, revision + TOMBSTONE_MARK, encode_deleted(key))
@@ -174,6 +203,7 @@ class WriteTxn:
         if lease:
             move_attachment(backend, key, lease, 0)
         data = encode_deleted(key, self._main)
+        self._changes += 1
         self._events.append(Event(DELETE, key, data, self._main, False, lease, entry[:REVISION_BYTES]))
 
     def end(self) -> list[Event]:
@@ -184,9 +214,11 @@ class WriteTxn:
         if self._operations > 1:
             self._metrics.txns += 1
         if store.range_cache.is_used:
+            if self.has_dropped_events:
+                store.range_cache.clear()
             for event in events:
                 store.range_cache.invalidate(event.key)
-        if events:
+        if self._changes:
             store.revision = self._main
         store.open_txn = None
         return events

@@ -382,7 +382,10 @@ class WatchHub:
             self._set_unsynced(watcher)
 
     def restore(self, store: WatchableStore) -> None:
-        """Continue with the store of a received snapshot. Watchers read the revisions between from there."""
+        """Continue at the revision of this store. Watchers read the revisions between from there.
+
+        This is for a received snapshot, and for a revision with too many events to be published at once.
+        """
         assert store.revision >= self._revision, f"snapshot at {store.revision}, hub is at {self._revision}"
         self.flush()
         behind = self._synced.watchers()

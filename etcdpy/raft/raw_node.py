@@ -240,8 +240,12 @@ class RawNode:
         self._outstanding = ready
         return ready
 
-    def advance(self, ready: Ready) -> None:
-        """Report that everything in `ready` was saved, sent and applied."""
+    def advance(self, ready: Ready, *, is_applied: bool = True) -> None:
+        """Report that everything in `ready` was saved and sent.
+
+        Args:
+            is_applied: whether its committed entries were applied, too. If not, `applied_to` reports that.
+        """
         assert ready is self._outstanding, "advance() takes the Ready that is outstanding"
         self._outstanding = None
         core, log = self._core, self._core.log
@@ -251,7 +255,8 @@ class RawNode:
         if ready.entries:
             log.stable_to(ready.entries[-1].index, ready.entries[-1].term)
         if ready.committed_entries:
-            log.applied_to(ready.committed_entries[-1].index)
+            if is_applied:
+                log.applied_to(ready.committed_entries[-1].index)
             if core.config.uncommitted_bytes_max:
                 # Entries of earlier leaders were never counted, so the difference may be negative.
                 size = sum(len(entry.data) for entry in ready.committed_entries)
@@ -266,7 +271,19 @@ class RawNode:
             if core.tracker.auto_leave:
                 leader.maybe_leave_joint(core)
 
+    def applied_to(self, index: int) -> None:
+        """Report that the committed entries up to `index` were applied."""
+        core = self._core
+        core.log.applied_to(index)
+        if core.role is Role.LEADER and core.tracker.auto_leave:
+            leader.maybe_leave_joint(core)
+
     # ---- snapshots and compaction
+
+    @property
+    def has_unsaved_snapshot(self) -> bool:
+        """Whether a snapshot of the leader has replaced the log, and `advance` has not reported it yet."""
+        return self._core.log.pending_snapshot is not None
 
     def create_snapshot(self, index: int, conf_state: ConfState, data: bytes = b"") -> Snapshot:
         """Register a snapshot of the state up to `index`. Followers that need compacted entries get it."""

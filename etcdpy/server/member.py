@@ -1,8 +1,8 @@
-"""One member of a cluster: it proposes requests to raft, applies committed entries and returns their results.
+"""One member of a cluster: it passes requests, messages and time to raft, and holds the replicated state.
 
 Requests arrive through `propose` and `confirm_read`, messages of other members through `step`, time through
-`tick`. `server.raft_loop` takes raft's output from `next_ready` and passes it to `apply` when it is
-committed.
+`tick`. `server.raft_loop` takes raft's output from `next_ready` and passes it to `apply`.
+`server.committed_entries` applies the entries and returns their results.
 
 Everything runs on the event loop. A member has no socket, thread or clock of its own.
 """
@@ -12,24 +12,19 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from google.protobuf.message import DecodeError
 from mypy_extensions import mypyc_attr
 
 from etcdpy.auth import NO_USER, AuthInfo
-from etcdpy.cluster.member import MalformedMember
-from etcdpy.cluster.membership import MembershipError
 from etcdpy.proto.rpc_pb2 import AlarmRequest
 from etcdpy.raft import codec as raft_codec
-from etcdpy.raft.errors import ProposalDropped
-from etcdpy.raft.messages import ConfChangeType, MessageType, Role
+from etcdpy.raft.messages import MessageType, Role
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.repeated_logins import repeat_forwarded_login, repeat_login
-from etcdpy.server.apply.requests import decode_entry, encode_request, kind_of
+from etcdpy.server.apply.requests import encode_request, kind_of
+from etcdpy.server.committed_entries import CommittedEntries
 from etcdpy.server.errors import (
     CallerDeadline,
     LeaderChanged,
-    NoSpace,
-    PermanentlyRemoved,
     RequestTooLarge,
     Stopped,
     Timeout,
@@ -39,19 +34,20 @@ from etcdpy.server.errors import (
     TooManyRequests,
     UnreadableEntry,
 )
+from etcdpy.server.inbox import Inbox
 from etcdpy.server.linearizable_reads import ReadQueue
 from etcdpy.server.proposals import PendingProposal, PendingProposals, Result
 from etcdpy.server.report import member_log
 from etcdpy.server.report.counters import MemberMetrics
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable
 
     from google.protobuf.message import Message
 
     from etcdpy.config.settings import Config
     from etcdpy.logs.logger import Logger
-    from etcdpy.raft.messages import ConfChange, Entry, Ready, Snapshot, SoftState
+    from etcdpy.raft.messages import ConfChange, Ready, Snapshot, SoftState
     from etcdpy.raft.messages import Message as RaftMessage
     from etcdpy.raft.raw_node import RawNode
     from etcdpy.server.background.tasks import BackgroundTasks
@@ -61,17 +57,14 @@ if TYPE_CHECKING:
     from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.state import State
 
-# Proposals are refused while more committed entries than this have not been applied.
+# New proposals wait while more committed entries than this have not been applied.
 UNAPPLIED_ENTRIES_MAX: Final = 5000
-# The same limit for lease revocations with the feature gate PriorityRequest.
-UNAPPLIED_ENTRIES_PRIORITY_MAX: Final = 10_000
-# A removed member keeps running for this long after it has applied its removal. So the caller who removed it
-# gets a response, and the other members learn that the removal is committed.
-REMOVED_STOP_DELAY_S: Final = 1.0
+# With more than this, a follower takes no further entries, so that its log does not grow without limit.
+UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX: Final = 100_000
+# Further proposals are refused while those that raft has not taken hold so much memory.
+WAITING_BYTES_MAX: Final = 128 << 20
 # A heartbeat is late when this many intervals have passed since the last one.
 LATE_HEARTBEATS: Final = 2
-# Requests whose response may cost much more than their changes.
-_READING_KINDS: Final = frozenset({"txn", "delete_range"})
 # Read context of a member that is the only voter; never sent to another member.
 _ALONE: Final = b"alone"
 
@@ -91,13 +84,14 @@ class Member:
     Attributes:
         applied_index: index of the last applied entry; `applied_term` is its term.
         is_learner: whether this member has no vote.
-        is_overloaded: whether the backend's disk is so far behind that writes are refused for now.
+        is_overloaded: whether the backend's disk is so far behind that new writes wait.
         is_stopped: whether the member has ended. Its log and backend may be closed at any time.
         leader_found_at: when the present leader was found, on this member's clock.
         outgoing_snapshots: number of snapshots that are being sent to followers. The log after them must be
             kept.
         snapshot_sent_at: when the last snapshot was sent to a follower, on this member's clock.
         on_work: called when raft may have new output; wakes the raft loop.
+        on_applied: called when entries have been applied outside of a turn of the raft loop.
         on_failure: called once with the error that ends the member.
         install_snapshot: replaces the database with that of a received snapshot and returns the new state.
     """
@@ -128,6 +122,7 @@ class Member:
         self.log = log
         self.metrics = MemberMetrics()
         self.on_work: Callable[[], None] = lambda: None
+        self.on_applied: Callable[[], None] = lambda: None
         self.on_leader_change: Callable[[int], None] = lambda leader: None
         self.on_membership_change: Callable[[], None] = lambda: None
         self.on_state_replaced: Callable[[], None] = lambda: None
@@ -137,16 +132,12 @@ class Member:
 
         self.applied_index = node.applied
         self.applied_term = node.term_at(node.applied) or 0
-        # The backend already contains the entries up to here. After a restart they are only counted again.
-        self._covered_index = state.backend.consistent_index
         self.request_timeout_s = 5 + 2 * config.election_timeout_ms / 1000
         self._prioritizes_revokes = config.features["PriorityRequest"]
         self._pending = PendingProposals(self.request_timeout_s)
         self._reads = ReadQueue(request_ids.next, self.request_timeout_s)
-        # Proposals that raft has not taken yet. Those for the leader only come with the term of this leader.
-        self._inbox: list[bytes] = []
-        self._leader_inbox: list[tuple[int, bytes]] = []
-        self._conf_inbox: dict[bytes, ConfChange] = {}
+        self._inbox = Inbox()
+        self.committed = CommittedEntries(self, self._pending)
         self._transfers: list[tuple[int, float, Callable[[Exception | None], None]]] = []
         self._alarm_callbacks: list[Callable[[], None]] = []
         self._is_raising_alarm = False
@@ -155,7 +146,7 @@ class Member:
         self.is_overloaded = False
         self._is_alone = False
         self.is_learner = False
-        self._refresh_configuration()
+        self.refresh_configuration()
         self._leader = 0
         self.leader_found_at: float | None = None
         self._ticked_at = clock()
@@ -227,12 +218,11 @@ class Member:
         if self.is_stopped:
             done(Result(error=Stopped()))
             return
-        unapplied = self.node.commit - self.applied_index
-        if (unapplied > UNAPPLIED_ENTRIES_MAX or self.is_overloaded) and not (
-            # Leases that are not revoked hold the memory and keys that slow the member down.
-            kind == "lease_revoke"
-            and self._prioritizes_revokes
-            and unapplied <= UNAPPLIED_ENTRIES_PRIORITY_MAX
+        # Leases that are not revoked hold the memory and keys that slow the member down.
+        if (
+            self._is_inbox_full
+            and not as_leader
+            and not (kind == "lease_revoke" and self._prioritizes_revokes)
         ):
             done(Result(error=TooManyRequests()))
             return
@@ -243,11 +233,12 @@ class Member:
             return
         self._pending.add(PendingProposal(encoded, done, self.clock()))
         if as_leader:
-            self._leader_inbox.append((self._led_term, encoded))
+            self._inbox.decisions.append((self._led_term, encoded))
         elif kind == "authenticate" and self.state.membership.may_include_3_5:
-            self._inbox += repeat_login(encoded)
+            for copy in repeat_login(encoded):
+                self._inbox.add_request(copy)
         else:
-            self._inbox.append(encoded)
+            self._inbox.add_request(encoded)
         self.on_work()
 
     def propose_entry(self, encode: Callable[[int], bytes], done: Done, *, as_leader: bool = False) -> None:
@@ -261,15 +252,15 @@ class Member:
         if self.is_stopped:
             done(Result(error=Stopped()))
             return
-        if self.node.commit > self.applied_index + UNAPPLIED_ENTRIES_MAX or self.is_overloaded:
+        if self._is_inbox_full and not as_leader:
             done(Result(error=TooManyRequests()))
             return
         encoded = encode(self.request_ids.next())
         self._pending.add(PendingProposal(encoded, done, self.clock()))
         if as_leader:
-            self._leader_inbox.append((self._led_term, encoded))
+            self._inbox.decisions.append((self._led_term, encoded))
         else:
-            self._inbox.append(encoded)
+            self._inbox.add_request(encoded)
         self.on_work()
 
     def propose_internal(self, kind: str, message: Message, done: Done | None = None) -> None:
@@ -288,7 +279,7 @@ class Member:
 
     def propose_empty(self) -> None:
         """Append an entry without effect to the log. Does nothing if this member is not the leader."""
-        self._leader_inbox.append((self._led_term, b""))
+        self._inbox.decisions.append((self._led_term, b""))
         self.on_work()
 
     def propose_conf_change(self, change: ConfChange, done: Done) -> None:
@@ -302,7 +293,7 @@ class Member:
         change = replace(change, id=self.request_ids.next())
         encoded = raft_codec.encode_conf_change(change)
         self._pending.add(PendingProposal(encoded, done, self.clock()))
-        self._conf_inbox[encoded] = change
+        self._inbox.changes[encoded] = change
         self.on_work()
 
     def raise_no_space(self, done: Callable[[], None] | None = None) -> None:
@@ -319,6 +310,15 @@ class Member:
         callbacks, self._alarm_callbacks = self._alarm_callbacks, []
         for done in callbacks:
             done()
+
+    @property
+    def _is_behind(self) -> bool:
+        """Whether new writes have to wait until earlier ones have been applied or flushed."""
+        return self.is_overloaded or self.node.commit - self.applied_index > UNAPPLIED_ENTRIES_MAX
+
+    @property
+    def _is_inbox_full(self) -> bool:
+        return self._inbox.request_bytes > WAITING_BYTES_MAX
 
     @property
     def _led_term(self) -> int:
@@ -364,11 +364,15 @@ class Member:
 
     def step(self, message: RaftMessage) -> None:
         """Process a raft message of another member."""
-        if not self.is_stopped:
-            if message.type is MessageType.PROP and self.state.membership.may_include_3_5:
-                message = repeat_forwarded_login(message)
-            self.node.step(message)
-            self.on_work()
+        if self.is_stopped:
+            return
+        if message.type is MessageType.APP:
+            if self.node.commit - self.applied_index > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX:
+                return  # the leader sends the entries again
+        elif message.type is MessageType.PROP and self.state.membership.may_include_3_5:
+            message = repeat_forwarded_login(message)
+        self.node.step(message)
+        self.on_work()
 
     def tick(self) -> None:
         """Process timeouts. Called once in a heartbeat interval."""
@@ -425,7 +429,7 @@ class Member:
         """Withdraw a proposal that has timed out, and return the error that etcd reports for it."""
         self.metrics.proposals_failed += 1
         started_at = proposal.started_at
-        is_proposed = not self._withdraw(proposal.data)
+        is_proposed = not self._inbox.withdraw(proposal.data)
         kind = kind_of(proposal.data)
         if kind:
             # In etcd, only a request that raft has not taken counts as failed here.
@@ -437,19 +441,6 @@ class Member:
         if found_at is not None and found_at - election_s <= started_at <= found_at:
             return TimeoutDueToLeaderFail()
         return TimeoutDueToConnectionLost() if self._was_disconnected(started_at) else Timeout()
-
-    def _withdraw(self, data: bytes) -> bool:
-        """Remove a proposal that raft has not taken yet. Return whether there was one."""
-        if data in self._inbox:
-            for copy in repeat_login(data):
-                if copy in self._inbox:
-                    self._inbox.remove(copy)
-            return True
-        for position, (_, waiting) in enumerate(self._leader_inbox):
-            if waiting == data:
-                del self._leader_inbox[position]
-                return True
-        return self._conf_inbox.pop(data, None) is not None
 
     def _was_disconnected(self, since: float) -> bool:
         """Return whether a connection that a proposal needs has been down at some time since then.
@@ -474,44 +465,20 @@ class Member:
 
     def next_ready(self) -> Ready | None:
         """Pass the requests that have arrived to raft, and return raft's next output, if there is any."""
-        node = self.node
-        if self._leader_inbox:
-            self._propose_leader_inbox()
-        if self._inbox and self._can_propose():
-            try:
-                node.propose(self._inbox)
-                self._inbox = []
-            except ProposalDropped:
-                pass  # leadership is changing; the next leader will take them
-        if self._conf_inbox and self._can_propose():
-            try:
-                for encoded, change in list(self._conf_inbox.items()):
-                    node.propose_conf_change(change)
-                    del self._conf_inbox[encoded]
-            except ProposalDropped:
-                pass
+        node, inbox = self.node, self._inbox
+        if inbox.decisions:
+            for data in inbox.propose_decisions(node, self._led_term):
+                if (proposal := self._pending.take(data)) is not None:
+                    proposal.done(Result(error=LeaderChanged()))
+        if inbox.requests and not self._is_behind and self._can_propose():
+            inbox.propose_requests(node)
+        if inbox.changes and self._can_propose():
+            inbox.propose_changes(node)
         if self._reads.arrived:
             context = self._reads.next_round(self.clock())
             if context is not None:
                 node.read_index(context)
         return node.ready() if node.has_ready() else None
-
-    def _propose_leader_inbox(self) -> None:
-        """Pass the proposals of the present leader term to raft. Those of earlier terms fail."""
-        inbox, self._leader_inbox = self._leader_inbox, []
-        led_term = self._led_term
-        current = []
-        for term, data in inbox:
-            if term == led_term != 0:
-                current.append(data)
-            elif (proposal := self._pending.take(data)) is not None:
-                proposal.done(Result(error=LeaderChanged()))
-        if current:
-            try:
-                self.node.propose(current)
-            except ProposalDropped:
-                # Raft takes them later in this term, or the next leader decides again.
-                self._leader_inbox[:0] = [(led_term, data) for data in current]
 
     def _can_propose(self) -> bool:
         """Return whether a proposal would reach a leader.
@@ -530,96 +497,19 @@ class Member:
         for read_state in ready.read_states:
             self._reads.confirm(read_state.context, read_state.index)
         if ready.committed_entries:
-            try:
-                self._apply_entries(ready.committed_entries)
-            finally:  # also if an entry cannot be applied, because the backend contains those before it
-                if self.applied_index > self._covered_index:
-                    # Until then, the backend is ahead of the entries that are counted again after a restart.
-                    # Its index must not go back, or entries would be applied twice after the next crash.
-                    self.state.backend.set_consistent(self.applied_index, self.applied_term)
+            self.committed.add(ready.committed_entries)
         if self._reads.confirmed:
             self._reads.release(self.applied_index)
 
-    # Applying.
+    # Called while entries are applied.
 
-    def _apply_entries(self, entries: Sequence[Entry]) -> None:
-        started_at = self.clock()
-        for entry in entries:
-            self._apply_entry(entry)
-        if self.state.hub.pending_revisions:
-            self.background.watch_delivery.deliver()
-        operations = self.state.applier.touched
-        if operations:
-            now = self.clock()
-            took_s = now - started_at
-            self.metrics.batch_applied(operations, took_s, now)
-            if took_s > self.config.warning_apply_duration_s:
-                self.metrics.slow_applies += 1
-                expected_s = self.config.warning_apply_duration_s
-                member_log.applied_slowly(self.log, took_s, expected_s, len(entries))
+    def report_applied(self) -> None:
+        """Continue what waits for entries that were applied outside of a turn of the raft loop."""
+        self._reads.release(self.applied_index)
+        self.on_applied()
 
-    def _apply_entry(self, entry: Entry) -> None:
-        index = entry.index
-        assert index == self.applied_index + 1, f"applying {index} after {self.applied_index}"
-        is_covered = index <= self._covered_index
-        if entry.type:  # NORMAL is 0
-            self._apply_conf_change(entry, is_covered)
-        elif not entry.data:
-            # The first entry of a leader's term. From now on this leader decides when leases expire.
-            if self.is_leader and not is_covered and not self.state.lessor.is_primary:
-                self.state.lessor.promote(self.clock(), self.config.election_timeout_ms / 1000)
-        elif not is_covered:
-            self._apply_request(entry)
-        self.applied_index = index
-        self.applied_term = entry.term
-
-    def _apply_request(self, entry: Entry) -> None:
-        try:
-            decoded = decode_entry(entry.data)
-        except DecodeError as error:
-            raise UnreadableEntry(entry.index, entry.term, error) from error
-        if decoded is None:
-            return
-        kind, request, info = decoded
-        needs_response = kind not in _READING_KINDS or entry.data in self._pending
-        result = self.state.applier.apply(kind, request, info, entry.index, needs_response=needs_response)
-        proposal = self._pending.take(entry.data)
-        if proposal is not None:
-            self.metrics.requests.answered(kind, proposal.started_at)
-        if isinstance(result.error, NoSpace) and not self.state.alarms.is_active(NOSPACE):
-            member_log.quota_exceeded(self.log, self.state.quota.limit_bytes)
-            self.raise_no_space(lambda: None if proposal is None else proposal.done(result))
-        elif proposal is None:
-            return
-        elif kind == "compaction" and request.physical and result.error is None:
-            self.background.compactions.when_finished(lambda: proposal.done(result))
-        else:
-            proposal.done(result)
-
-    def _apply_conf_change(self, entry: Entry, is_covered: bool) -> None:
-        change = raft_codec.decode_conf_change(entry.data)
-        proposal = self._pending.take(entry.data)
-        error: Exception | None = None
-        if is_covered:
-            # Raft has started with the configuration after all covered changes. Node id 0 changes nothing.
-            change = replace(change, node_id=0)
-        else:
-            try:
-                self.state.membership.apply(change)
-            except (MembershipError, MalformedMember) as refusal:
-                error = refusal
-                change = replace(change, node_id=0)
-        self.node.apply_conf_change(change)
-        self._refresh_configuration()
-        if not is_covered:
-            self.on_membership_change()
-        if change.node_id == self.member_id and change.type is ConfChangeType.REMOVE_NODE:
-            member_log.removed(self.log)
-            self.background.call_later(REMOVED_STOP_DELAY_S, lambda: self.on_failure(PermanentlyRemoved()))
-        if proposal is not None:
-            proposal.done(Result(error=error))
-
-    def _refresh_configuration(self) -> None:
+    def refresh_configuration(self) -> None:
+        """Look up the place of this member in raft's configuration, after that has changed."""
         self._is_alone = self.node.is_alone
         self.is_learner = self.member_id in self.node.conf_state.learners
 
@@ -632,8 +522,8 @@ class Member:
         self.state = self.install_snapshot(snapshot)
         self.metrics.installing_snapshot = 0
         self.applied_index, self.applied_term = snapshot.index, snapshot.term
-        self._covered_index = snapshot.index
-        self._refresh_configuration()
+        self.committed.skip_to(snapshot.index)
+        self.refresh_configuration()
         self.background.state_replaced()
         self.on_state_replaced()
 
@@ -698,8 +588,6 @@ class Member:
         """Fail all pending requests and refuse new ones."""
         self.is_stopped = True
         self._inbox.clear()
-        self._leader_inbox.clear()
-        self._conf_inbox.clear()
         self._pending.fail_all(Stopped())
         transfers, self._transfers = self._transfers, []
         for _, _, transferred in transfers:

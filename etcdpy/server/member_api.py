@@ -212,10 +212,24 @@ class MemberApi:
         else:
             confirmed(None)
 
-    def _renew_lease(self, lease_id: int, done: Done, otherwise: Callable[[], None]) -> None:
+    def _renew_lease(
+        self, lease_id: int, done: Done, otherwise: Callable[[], None], is_caught_up: bool = False
+    ) -> None:
         member = self._member
         lessor = member.state.lessor
         lease = lessor.lookup(lease_id)
+        if lease is None and not is_caught_up:
+            # Its grant may be among the entries that are committed and not applied.
+            def caught_up(error: Exception | None) -> None:
+                if error is None:
+                    self._at_leader(
+                        lambda: self._renew_lease(lease_id, done, otherwise, True), otherwise, done
+                    )
+                else:
+                    done(Result(error=error))
+
+            member.when_caught_up(caught_up)
+            return
         if lease is not None and lease.remaining_ttl:
             # The next leader would start with the remaining time of the last checkpoint, which is too short
             # now.
@@ -238,11 +252,23 @@ class MemberApi:
 
     def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
         """Look up the remaining time of a lease at the leader."""
-        self._at_leader(
-            lambda: self._lease_time_to_live(request, done),
-            lambda: self._forwarding.lease_time_to_live(request, done),
-            done,
-        )
+        member = self._member
+
+        def forward() -> None:
+            self._forwarding.lease_time_to_live(request, done)
+
+        def look_up(error: Exception | None) -> None:
+            if error is not None:
+                done(Result(error=error))
+            elif request.keys and member.state.applier.is_busy:
+                member.when_caught_up(look_up)  # an unfinished entry may have detached some of the keys
+            else:
+                self._at_leader(lambda: self._lease_time_to_live(request, done), forward, done)
+
+        if member.is_leader:
+            member.when_caught_up(look_up)  # the grant may be among the entries that are not applied
+        else:
+            forward()
 
     def _lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
         member = self._member

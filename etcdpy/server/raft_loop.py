@@ -52,6 +52,7 @@ class RaftLoop:
         self.on_turn_end: Callable[[], None] = _nothing
         """Called after each turn, so that connections flush their responses together."""
         member.on_work = self.wake
+        member.on_applied = self._applied
 
     def wake(self) -> None:
         """Schedule a turn, unless one is scheduled or a save is in progress.
@@ -72,6 +73,7 @@ class RaftLoop:
         """Process one `Ready` after another, until raft has no more output or a save is in progress."""
         self._is_scheduled = False
         member = self._member
+        member.committed.begin_turn()
         while self._saving is None and not member.is_stopped:
             ready = member.next_ready()
             if ready is None:
@@ -112,8 +114,19 @@ class RaftLoop:
         if ready.snapshot is not None:
             # The state may only be replaced after the log names the snapshot.
             member.apply(ready)
-        member.node.advance(ready)
-        if ready.committed_entries:
+        member.node.advance(ready, is_applied=False)
+        self._report_applied()
+
+    def _applied(self) -> None:
+        """Continue after entries were applied outside of a turn. During a save, `_finish` does that."""
+        if self._saving is None and not self._member.is_stopped:
+            self._report_applied()
+            self.wake()
+
+    def _report_applied(self) -> None:
+        member = self._member
+        if member.applied_index > member.node.applied:
+            member.node.applied_to(member.applied_index)
             member.background.entries_applied()
 
 

@@ -173,7 +173,7 @@ def test_lease_revoke_has_priority_if_the_feature_gate_is_on(
         (config,) = configurations(tmp_path, 1, feature_gates=f"PriorityRequest={gate}")
         server = await embed.start(config, Logger.silent())
         try:
-            monkeypatch.setattr(member, "UNAPPLIED_ENTRIES_MAX", -1)  # the member is always overloaded
+            monkeypatch.setattr(member, "WAITING_BYTES_MAX", -1)  # no proposal may wait
             assert isinstance((await put(server, b"a", b"")).error, TooManyRequests)
             answered: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
             request = pb.LeaseRevokeRequest(ID=7)

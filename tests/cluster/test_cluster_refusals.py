@@ -12,13 +12,11 @@ from etcdpy.embed import start
 from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.rpc.grpc.errors import to_rpc_error
-from etcdpy.server.background import tasks
 from etcdpy.server.downgrade import Downgrades
 from etcdpy.server.errors import Stopped
 from tests.server.three_members import TICK_S, ThreeMembers
 from tests.support.client import Client, Refusal
 from tests.support.inprocess import cluster, configurations, put, run
-from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -97,11 +95,10 @@ def refused_writes(server: embed.Server) -> list[Message | Refusal]:
 
 
 @pytest.mark.patches
-def test_overloaded_member_refuses_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_writes_are_refused_when_too_many_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         async with cluster(tmp_path, size=1) as servers:
-            monkeypatch.setattr(tasks, "OVERLOAD_OPERATIONS", -1)
-            await wait_until(lambda: servers[0].member.is_overloaded)
+            monkeypatch.setattr("etcdpy.server.member.WAITING_BYTES_MAX", -1)
             refused = await asyncio.to_thread(refused_writes, servers[0])
             assert refused == [TOO_MANY] * 6
 

@@ -130,7 +130,7 @@ ELSEWHERE: dict[tuple[str, str], tuple[str, ...]] = {
     ),
     ("differential/test_errors.py", "test_lease_twice"): ("etcdserver: lease already exists",),
     ("differential/test_errors.py", "test_error_code_and_text"): ("grpc: received message larger than max",),
-    ("cluster/test_cluster_refusals.py", "test_overloaded_member_refuses_writes"): (
+    ("cluster/test_cluster_refusals.py", "test_writes_are_refused_when_too_many_wait"): (
         "etcdserver: too many requests",
     ),
     ("rpc/test_other_services.py", "test_check_and_list_return_the_status"): ("unknown service",),

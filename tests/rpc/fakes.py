@@ -25,11 +25,12 @@ from etcdpy.rpc.grpc.call import Call
 from etcdpy.server.apply.fast_requests import SimplePut, SimpleTxn, fast_apply_put, fast_apply_txn
 from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.requests import decode_body
-from etcdpy.server.apply.txn import apply_delete_range, apply_put, apply_txn
+from etcdpy.server.apply.txn import apply_put
 from etcdpy.server.errors import NotSupported, ServerError
 from etcdpy.server.proposals import Done, RequestIds, Result
 from etcdpy.server.report.counters import MemberMetrics
 from etcdpy.server.scheduler import Scheduler
+from tests.support.applying import apply_delete_range, apply_txn
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -149,13 +150,11 @@ class ModelStore:
         kv.version = before.version + 1 if before is not None else 1
         state[key] = kv
 
-    def delete_range(self, key: bytes, range_end: bytes = b"") -> int:
-        deleted = [name for name in sorted(self.states[self.revision]) if is_in_range(name, key, range_end)]
-        if deleted:
-            state, _ = self._next()
-            for name in deleted:
-                del state[name]
-        return len(deleted)
+    def deleting(self, key: bytes, range_end: bytes, with_values: bool):
+        for name in sorted(self.states[self.revision]):
+            if is_in_range(name, key, range_end):
+                kv = self._next()[0].pop(name)
+                yield name, kv.SerializeToString() if with_values else b""
 
     def _next(self) -> tuple[dict[bytes, KeyValue], int]:
         revision = self.committed_revision + 1

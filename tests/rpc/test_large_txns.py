@@ -18,11 +18,12 @@ from etcdpy.server.apply.compares import RangeCompares
 from etcdpy.server.apply.range_steps import open_range
 from etcdpy.server.apply.ranges import read_range
 from etcdpy.server.apply.request_checks import check_txn
-from etcdpy.server.apply.txn import apply_txn, read_txn
+from etcdpy.server.apply.txn import read_txn
 from etcdpy.server.errors import KeyNotFound, ServerError
 from tests.rpc.fakes import FakeMember, ModelStore
 from tests.rpc.harness import run_async, serving_member
 from tests.rpc.test_txn import NullBackend, delete, get, nested, put
+from tests.support.applying import apply_txn
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -21,9 +21,10 @@ from etcdpy.proto.rpc_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from etcdpy.server.apply.txn import apply_delete_range, apply_put, apply_txn, read_txn
+from etcdpy.server.apply.txn import apply_put, read_txn
 from etcdpy.server.errors import KeyNotFound
 from tests.rpc.fakes import ModelStore
+from tests.support.applying import apply_delete_range, apply_txn
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

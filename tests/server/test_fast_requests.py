@@ -22,8 +22,9 @@ from etcdpy.server.apply.fast_requests import (
     fast_decode_txn,
 )
 from etcdpy.server.apply.request_checks import check_put, check_txn, is_txn_read_only
-from etcdpy.server.apply.txn import apply_put, apply_txn
+from etcdpy.server.apply.txn import apply_put
 from etcdpy.server.errors import KeyNotFound, ServerError
+from tests.support.applying import apply_txn
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -70,7 +70,7 @@ class Forwarding:
 
 def api_of(process: Process, forwarding: Forwarding) -> MemberApi:
     unused: Any = SimpleNamespace(authenticate=None, hash_password=None)
-    return MemberApi(process.member, unused, forwarding, unused, unused, unused, unused)
+    return MemberApi(process.member, unused, forwarding, unused, unused, unused)
 
 
 def pause_leader(cluster: ThreeMembers) -> Process:

@@ -14,6 +14,7 @@ from etcdpy.server.background.watch_delivery import (
     WatchDelivery,
 )
 from etcdpy.server.report.counters import MemberMetrics
+from etcdpy.server.scheduler import Scheduler
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -44,7 +45,10 @@ class Bench:
         self.scheduled: list[tuple[float, Callable[[], None]]] = []
         self.hub = Hub(watchers)
         member: Any = SimpleNamespace(
-            state=SimpleNamespace(hub=self.hub), clock=lambda: self.now, metrics=MemberMetrics()
+            state=SimpleNamespace(hub=self.hub),
+            clock=lambda: self.now,
+            metrics=MemberMetrics(),
+            scheduler=Scheduler(lambda step: None),
         )
         self.delivery = WatchDelivery(member, self)
 

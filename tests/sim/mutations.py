@@ -13,13 +13,15 @@ from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
 from etcdpy.lease import Lessor
+from etcdpy.mvcc import Store
 from etcdpy.mvcc.watch import WatchHub
 from etcdpy.raft import election, leader
 from etcdpy.raft.log import Log
 from etcdpy.raft.messages import EntryType, HardState, Message, MessageType, ReadState, Role
 from etcdpy.raft.raw_node import RawNode
-from etcdpy.server import member
+from etcdpy.server import committed_entries
 from etcdpy.server.apply.requests import decode_entry
+from etcdpy.server.committed_entries import CommittedEntries
 from etcdpy.server.linearizable_reads import ReadQueue
 from etcdpy.server.member import Member
 from etcdpy.testing.simulation.backend import MemoryBackend
@@ -143,14 +145,16 @@ def apply_out_of_order() -> Any:
 
 def apply_twice() -> Any:
     """A follower applies some entries twice."""
-    original = Member._apply_entry
+    original = CommittedEntries._apply
 
-    def apply(self: Any, entry: Any) -> None:
-        original(self, entry)
-        if entry.index % 16 == 0 and entry.type is EntryType.NORMAL and entry.data and not self.is_leader:
-            self._apply_request(entry)
+    def apply(self: Any, entry: Any) -> bool:
+        is_complete = original(self, entry)
+        is_request = entry.type is EntryType.NORMAL and entry.data
+        if is_complete and is_request and entry.index % 16 == 0 and not self._member.is_leader:
+            return self._apply_request(entry)
+        return is_complete
 
-    return patch.object(Member, "_apply_entry", apply)
+    return patch.object(CommittedEntries, "_apply", apply)
 
 
 def lose_consistent_index() -> Any:
@@ -200,28 +204,44 @@ def forward_revocations() -> Any:
 
 def skip_unreadable_entries() -> Any:
     """Only the proposer can apply nested transactions. The other members skip them."""
-    apply = Member._apply_request
+    apply = CommittedEntries._apply_request
 
-    def apply_request(self: Any, entry: Any) -> None:
+    def apply_request(self: Any, entry: Any) -> bool:
         kind, request, _ = decode_entry(entry.data) or ("", None, None)
         is_nested = kind == "txn" and "request_txn" in str(request)
-        if not is_nested or entry.data in self._pending:
-            apply(self, entry)
+        return (is_nested and entry.data not in self._pending) or apply(self, entry)
 
-    return patch.object(Member, "_apply_request", apply_request)
+    return patch.object(CommittedEntries, "_apply_request", apply_request)
 
 
 def decode_otherwise() -> Any:
     """The proposer applies the original request. The others lose the end of a range when they decode it."""
-    apply = Member._apply_request
+    apply = CommittedEntries._apply_request
 
-    def apply_request(self: Any, entry: Any) -> None:
+    def apply_request(self: Any, entry: Any) -> bool:
         with ExitStack() as stack:
             if entry.data not in self._pending:
-                stack.enter_context(patch.object(member, "decode_entry", _decode_without_end))
-            apply(self, entry)
+                stack.enter_context(patch.object(committed_entries, "decode_entry", _decode_without_end))
+            return apply(self, entry)
 
-    return patch.object(Member, "_apply_request", apply_request)
+    return patch.object(CommittedEntries, "_apply_request", apply_request)
+
+
+def delete_in_one_step() -> Any:
+    """A range delete is taken for a small one, so that its loop over the keys has no bound."""
+    return patch.object(Store, "count_rows", lambda self, key, range_end, rows_max: 0)
+
+
+def flush_half_an_entry() -> Any:
+    """A flush between two steps of a large entry writes the steps so far."""
+    freeze = MemoryBackend._freeze
+
+    def freeze_staged(self: Any) -> None:
+        if self._hidden is not None:
+            self._changes = list(self._hidden[2])
+        freeze(self)
+
+    return patch.object(MemoryBackend, "_freeze", freeze_staged)
 
 
 def _decode_without_end(data: bytes) -> Any:
@@ -252,6 +272,8 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
         forward_revocations,
         skip_unreadable_entries,
         decode_otherwise,
+        delete_in_one_step,
+        flush_half_an_entry,
     )
 }
 

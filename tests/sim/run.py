@@ -27,9 +27,13 @@ EVENTS = frozenset(
     {
         "auth change",
         "compaction",
+        "crash during a large entry",
         "defragmentation",
         "frozen member",
         "hash",
+        "large delete_range",
+        "large lease_revoke",
+        "large txn",
         "learner added",
         "learner promoted",
         "lease checkpoint",
@@ -37,6 +41,7 @@ EVENTS = frozenset(
         "login",
         "member removed",
         "permission denied",
+        "read during a large entry",
         "write with permission",
     }
 )

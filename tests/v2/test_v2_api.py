@@ -49,7 +49,7 @@ def with_member(directory: Path, test: Test) -> None:
 def test_rejected_proposals_and_forms_get_v2_errors(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(server: embed.Server, session: aiohttp.ClientSession) -> None:
         with monkeypatch.context() as patch:
-            patch.setattr(member, "UNAPPLIED_ENTRIES_MAX", -1)
+            patch.setattr(member, "WAITING_BYTES_MAX", -1)
             async with session.put("/v2/keys/a", data={"value": "x"}) as response:
                 assert response.status == 500
                 expected = {

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from etcdpy.auth import NO_USER, AuthError
+from etcdpy.auth import AuthError
 from etcdpy.cluster.version import Version
 from etcdpy.lease import LeaseError
 from etcdpy.mvcc import Compacted, MvccError
@@ -19,6 +19,7 @@ from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
 from etcdpy.server.apply.fast_requests import SimplePut, SimpleTxn, fast_apply_put, fast_apply_txn
 from etcdpy.server.apply.old_requests import EXTENSION
 from etcdpy.server.apply.request_kinds import RequestKind
+from etcdpy.server.apply.stepped_write import SteppedWrite
 from etcdpy.server.errors import Corrupt, NoSpace, NotSupported, ServerError
 from etcdpy.server.proposals import Result
 
@@ -46,6 +47,8 @@ class Applier:
 
     Attributes:
         kinds: the table of all kinds of requests, by name.
+        kind_name: the kind of the latest request.
+        rows: the number of rows that the latest `apply` or `resume` has visited, if it could be many.
         touched: the kinds that were applied since the member last recorded their durations.
     """
 
@@ -73,6 +76,10 @@ class Applier:
         self._auth = auth
         self._index = 0
         self._needs_response = True
+        self._fits = True
+        self._write: SteppedWrite | None = None
+        self.kind_name = ""
+        self.rows = 0
         self._stores_checkpoints = stores_checkpoints
         self.kinds = {kind.name: kind for kind in self._request_kinds(auth, permissions)}
         self.touched: list[RequestKind] = []
@@ -112,45 +119,72 @@ class Applier:
         ]
 
     def apply(
-        self,
-        name: str,
-        request: Any,
-        info: AuthInfo = NO_USER,
-        index: int = 0,
-        *,
-        needs_response: bool = True,
-    ) -> Result:
-        """Apply one request.
+        self, name: str, request: Any, info: AuthInfo, index: int, needs_response: bool, rows_max: int
+    ) -> Result | None:
+        """Apply one request. Return None if it is not complete yet; `resume` continues it.
 
         Args:
             name: the kind of the request.
             info: the user of the entry.
             index: the index of the entry.
             needs_response: whether the response is used. If not, data that only it needs is not read.
+            rows_max: the request may be interrupted after so many rows.
         """
+        self.kind_name, self.rows = name, 0
         kind = self.kinds.get(name)
         if kind is None:
             if name == EXTENSION:
                 return self._extension.apply(request)
             return Result(error=NotSupported(name), revision=self._store.revision)
-        if not kind.applied:
-            self.touched.append(kind)
-        kind.applied += 1
         self._index = index
         try:
             if self._alarms.active or self._auth.is_enabled:
                 self._check_allowed(kind, request, info)
             quota = self._quota
-            fits = quota.fits_any_request or not kind.needs_space or quota.fits(request)
-            self._needs_response = needs_response and fits
+            self._fits = quota.fits_any_request or not kind.needs_space or quota.fits(request)
+            self._needs_response = needs_response and self._fits
             response = kind.apply(request)
-            if not fits:
-                raise NoSpace  # It has been applied nevertheless, as on members with more space.
         except (ServerError, MvccError, LeaseError, AuthError) as error:
-            if not isinstance(error, Compacted):  # which etcd counts as a success
-                kind.failed += 1
-            return Result(error=error, revision=self._store.revision)
-        return Result(response, None, self._store.revision)
+            return self._finish(kind, None, error)
+        return self.resume(rows_max) if response is None else self._finish(kind, response, None)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a request is not complete. Nothing else may write to the backend until it is."""
+        return self._write is not None
+
+    @property
+    def needs_flush(self) -> bool:
+        """Whether the backend has to be flushed before the next `resume`."""
+        return self._write is not None and self._write.needs_flush
+
+    def resume(self, rows_max: int) -> Result | None:
+        """Continue the request that is not complete, like `apply`."""
+        write = self._write
+        assert write is not None, "no request is being applied"
+        try:
+            response = write.resume(rows_max)
+        except (ServerError, MvccError, LeaseError) as error:
+            self._write, self.rows = None, write.rows
+            return self._finish(self.kinds[self.kind_name], None, error)
+        self.rows = write.rows
+        if response is None:
+            return None
+        self._write = None
+        return self._finish(self.kinds[self.kind_name], response, None)
+
+    def _finish(self, kind: RequestKind, response: Response | None, error: Exception | None) -> Result:
+        """Count a request that is complete, and return its result."""
+        if not kind.applied:
+            self.touched.append(kind)
+        kind.applied += 1
+        if error is None:
+            if self._fits:
+                return Result(response, None, self._store.revision)
+            error = NoSpace()  # It has been applied nevertheless, as on members with more space.
+        if not isinstance(error, Compacted):  # which etcd counts as a success
+            kind.failed += 1
+        return Result(None, error, self._store.revision)
 
     def _check_allowed(self, kind: RequestKind, request: Any, info: AuthInfo) -> None:
         """Raise an error if an alarm stops the request, or if the user lacks a permission."""
@@ -172,21 +206,22 @@ class Applier:
         finally:
             self._end(txn)
 
-    def _delete_range(self, request: pb.DeleteRangeRequest) -> Message:
+    def _delete_range(self, request: pb.DeleteRangeRequest) -> None:
+        self._begin_steps().delete_range(request, needs_response=self._needs_response)
+
+    def _txn(self, request: pb.TxnRequest | SimpleTxn) -> Response | None:
+        if not isinstance(request, SimpleTxn):
+            self._begin_steps().txn(request, needs_response=self._needs_response)
+            return None
         txn = self._store.begin()
         try:
-            return txns.apply_delete_range(txn, self._lessor, request, needs_response=self._needs_response)
+            return fast_apply_txn(txn, self._lessor, request)
         finally:
             self._end(txn)
 
-    def _txn(self, request: pb.TxnRequest | SimpleTxn) -> Response:
-        txn = self._store.begin()
-        try:
-            if isinstance(request, SimpleTxn):
-                return fast_apply_txn(txn, self._lessor, request)
-            return txns.apply_txn(txn, self._lessor, request, needs_response=self._needs_response)
-        finally:
-            self._end(txn)
+    def _begin_steps(self) -> SteppedWrite:
+        self._write = write = SteppedWrite(self._store, self._hub, self._lessor)
+        return write
 
     def _end(self, txn: WriteTxn) -> None:
         """End the write transaction of one entry and publish its events.
@@ -207,13 +242,8 @@ class Applier:
         lease = self._lessor.grant(request.ID, request.TTL)
         return pb.LeaseGrantResponse(ID=lease.id, TTL=lease.ttl)
 
-    def _lease_revoke(self, request: pb.LeaseRevokeRequest) -> Message:
-        keys = self._lessor.revoke(request.ID)
-        txn = self._store.begin()
-        for key in keys:
-            txn.delete_range(key)
-        self._end(txn)
-        return pb.LeaseRevokeResponse()
+    def _lease_revoke(self, request: pb.LeaseRevokeRequest) -> None:
+        self._begin_steps().revoke(request)
 
     def _lease_checkpoint(self, request: pb.LeaseCheckpointRequest) -> Message:
         version = self._membership.cluster_version

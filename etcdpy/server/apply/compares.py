@@ -16,9 +16,10 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import Compare
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from etcdpy.server.apply.range_steps import PagedReader
+    from etcdpy.server.apply.steps import Steps
 
 # Enum members are looked up once here, because a look-up costs as much as a comparison.
 TARGET_VERSION: Final[int] = Compare.VERSION
@@ -32,6 +33,9 @@ _LESS: Final[int] = Compare.LESS
 _NOT_EQUAL: Final[int] = Compare.NOT_EQUAL
 _OPEN_END: Final = b"\0"
 _CHUNK_BYTES: Final = 1 << 18
+
+# A page without keys has skipped tombstones.
+_PAGE_ROWS_MIN: Final = 256
 
 _MISSING: Final = KeyValue()
 
@@ -107,7 +111,7 @@ class RangeCompares:
         """Whether a compare holds; known after all steps."""
         return compare.SerializeToString() not in self._failed
 
-    def steps(self, reader: PagedReader) -> Generator[None, None, None]:
+    def steps(self, reader: PagedReader) -> Steps[None]:
         """Evaluate the compares on the reader's current state, in steps of about a millisecond."""
         for with_values in (False, True):
             compares = {name: one for name, one in self._compares.items() if one.with_values == with_values}
@@ -117,12 +121,13 @@ class RangeCompares:
                 )
                 try:
                     while remaining and not pages.at_end:
-                        page = _Page(_decode_kvs(pages.read()) if with_values else pages.read_metas())
+                        rows = _decode_kvs(pages.read()) if with_values else pages.read_metas()
+                        page = _Page(rows)
                         failed = {name for name, one in remaining.items() if not page.satisfies(one)}
                         self._failed |= failed
                         for name in failed:
                             del remaining[name]
-                        yield
+                        yield max(len(rows), _PAGE_ROWS_MIN)
                 finally:
                     pages.close()
         for name, one in self._compares.items():

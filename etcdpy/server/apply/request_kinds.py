@@ -19,7 +19,7 @@ class RequestKind:
     """A kind of request.
 
     Attributes:
-        apply: changes the state and returns the response.
+        apply: changes the state and returns the response, or prepares a `SteppedWrite` and returns None.
         check: raises AuthError if the user may not make this request. None: every user may, or the
             client port has already checked it.
         writes: whether the alarm CORRUPT stops it.
@@ -33,7 +33,7 @@ class RequestKind:
     def __init__(
         self,
         name: str,
-        apply: Callable[[Any], Response],
+        apply: Callable[[Any], Response | None],
         check: Callable[[AuthInfo, Any], None] | None = None,
         *,
         writes: bool = False,

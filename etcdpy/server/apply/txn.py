@@ -10,6 +10,8 @@ header of a response is left unset for the member that sends it. Ranges change n
 reads them, and those with more than `RESPONSE_KEYS_MAX` keys or `RESPONSE_BYTES_MAX` bytes only after
 applying: see `LargeTxnResponse`.
 
+Each pass is a generator (`server.apply.steps`), so that a large Txn can be applied in steps.
+
 Members of etcd may allow Txns that are nested thousands of levels deep, so no pass is recursive.
 """
 
@@ -35,10 +37,11 @@ from etcdpy.server.apply.compares import KeyReader, RangeCompares, key_compare_h
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse, OpenRange
 from etcdpy.server.apply.range_steps import PagedReader, open_range
 from etcdpy.server.apply.ranges import Reader, read_range
+from etcdpy.server.apply.steps import Steps, run_to_end
 from etcdpy.server.errors import KeyNotFound
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from etcdpy.lease import Lessor
 
@@ -69,8 +72,8 @@ class Writer(TxnReader, Protocol):
     def put(self, key: bytes, value: bytes, lease: int = 0, /) -> None:
         """Write a key."""
 
-    def delete_range(self, key: bytes, range_end: bytes = b"", /) -> int:
-        """Delete the keys of a range and return their number."""
+    def deleting(self, key: bytes, range_end: bytes, with_values: bool, /) -> Iterator[tuple[bytes, bytes]]:
+        """Delete the keys of a range one by one; see `WriteTxn.deleting`."""
 
 
 # The response of all puts without `prev_kv`. It must not be changed.
@@ -92,40 +95,73 @@ def apply_put(writer: Writer, lessor: Lessor, request: PutRequest) -> PutRespons
     return response
 
 
-def apply_delete_range(
-    writer: Writer, lessor: Lessor, request: DeleteRangeRequest, *, needs_response: bool = True
-) -> DeleteRangeResponse:
-    """Execute a DeleteRange. The previous key-values are read only if `needs_response`."""
-    response = DeleteRangeResponse()
-    _delete_range(writer, lessor, request, response, needs_response=needs_response)
-    return response
+class TxnPlan:
+    """What a Txn does on the present state.
+
+    Attributes:
+        outcomes: whether the compares hold, for the Txn and each selected nested one, depth first.
+        operations: the number of operations on these branches.
+        deletes: those of them that delete.
+    """
+
+    def __init__(self, request: TxnRequest, outcomes: Sequence[bool]) -> None:
+        self.request = request
+        self.outcomes = outcomes
+        self.operations = 0
+        self.deletes: list[DeleteRangeRequest] = []
 
 
-def apply_txn(
-    writer: Writer, lessor: Lessor, request: TxnRequest, *, needs_response: bool = True
-) -> TxnResponse | LargeTxnResponse:
-    """Execute a Txn. Its ranges are read only if `needs_response`.
+def plan_steps(reader: TxnReader, lessor: Lessor | None, request: TxnRequest) -> Steps[TxnPlan]:
+    """Evaluate the compares of a Txn and validate the selected branches. Nothing is written.
 
     Raises:
-        LeaseNotFound, KeyNotFound, Compacted, FutureRevision: before anything has been written.
+        LeaseNotFound, KeyNotFound, Compacted, FutureRevision: the Txn is refused.
     """
-    outcomes = _evaluate_compares(writer, request)
-    _Validation(writer, lessor).run(request, outcomes)
-    writer.finish_checks()
-    return _Execution(writer, writer, lessor, needs_response=needs_response).run(request, outcomes)
+    outcomes = yield from _evaluate_compares(reader, request)
+    plan = TxnPlan(request, outcomes)
+    yield from _Validation(reader, lessor, plan).steps()
+    return plan
+
+
+def write_steps(
+    writer: Writer, lessor: Lessor, plan: TxnPlan, needs_response: bool
+) -> Steps[TxnResponse | LargeTxnResponse]:
+    """Execute a planned Txn. Its ranges are read only if `needs_response`."""
+    return _Execution(writer, writer, lessor, needs_response=needs_response).steps(plan)
+
+
+def delete_steps(
+    writer: Writer,
+    lessor: Lessor,
+    request: DeleteRangeRequest,
+    response: DeleteRangeResponse,
+    needs_response: bool,
+) -> Steps[None]:
+    """Execute a DeleteRange and fill its response. Previous key-values are read only if `needs_response`."""
+    deleted = 0
+    for key, kv in writer.deleting(request.key, request.range_end, request.prev_kv and needs_response):
+        if key:
+            deleted += 1
+            if lessor.lease_by_key:
+                lessor.move_key(key, 0)
+            if kv:
+                response.prev_kvs.add().MergeFromString(kv)
+        yield 1
+    response.deleted = deleted
 
 
 def read_txn(reader: TxnReader, request: TxnRequest) -> TxnResponse | LargeTxnResponse:
     """Execute a Txn that only reads."""
-    return read_branches(reader, request, _evaluate_compares(reader, request))
+    return read_branches(reader, request, run_to_end(_evaluate_compares(reader, request)))
 
 
 def read_branches(
     reader: TxnReader, request: TxnRequest, outcomes: Sequence[bool]
 ) -> TxnResponse | LargeTxnResponse:
     """Execute a Txn that only reads and whose compares have been evaluated."""
-    _Validation(reader, None).run(request, outcomes)
-    return _Execution(reader, None, None).run(request, outcomes)
+    plan = TxnPlan(request, outcomes)
+    run_to_end(_Validation(reader, None, plan).steps())
+    return run_to_end(_Execution(reader, None, None).steps(plan))
 
 
 def nested_txns(request: TxnRequest) -> list[TxnRequest]:
@@ -144,8 +180,8 @@ def _branch(request: TxnRequest, succeeded: bool) -> Sequence[RequestOp]:
 # First pass: compares.
 
 
-def _evaluate_compares(reader: TxnReader, request: TxnRequest) -> list[bool]:
-    """Return whether the compares hold, for the Txn and each nested one on selected branches, depth first."""
+def _evaluate_compares(reader: TxnReader, request: TxnRequest) -> Steps[list[bool]]:
+    """Return the `outcomes` of a `TxnPlan`."""
     outcomes: list[bool] = []
     ranges: RangeCompares | None = None
     waiting = [request]
@@ -157,8 +193,12 @@ def _evaluate_compares(reader: TxnReader, request: TxnRequest) -> list[bool]:
                 succeeded = key_compare_holds(reader, compare)
             else:
                 if ranges is None:
-                    ranges = _evaluate_range_compares(reader, request)
+                    ranges = RangeCompares(
+                        [one for other in nested_txns(request) for one in other.compare if one.range_end]
+                    )
+                    yield from ranges.steps(reader)
                 succeeded = ranges.holds(compare)
+            yield 1
             if not succeeded:
                 break
         outcomes.append(succeeded)
@@ -166,14 +206,6 @@ def _evaluate_compares(reader: TxnReader, request: TxnRequest) -> list[bool]:
         nested.reverse()
         waiting += nested
     return outcomes
-
-
-def _evaluate_range_compares(reader: TxnReader, request: TxnRequest) -> RangeCompares:
-    compares = [one for txn in nested_txns(request) for one in txn.compare if one.range_end]
-    ranges = RangeCompares(compares)
-    for _ in ranges.steps(reader):
-        pass
-    return ranges
 
 
 # Second pass: validation.
@@ -186,15 +218,16 @@ class _Validation:
     first error.
     """
 
-    def __init__(self, reader: TxnReader, lessor: Lessor | None) -> None:
+    def __init__(self, reader: TxnReader, lessor: Lessor | None, plan: TxnPlan) -> None:
         self._reader = reader
         self._lessor = lessor
+        self._plan = plan
         self._deleted_from: list[bytes] = []
 
-    def run(self, request: TxnRequest, outcomes: Sequence[bool]) -> None:
-        """Raise the first error."""
-        remaining = iter(outcomes)
-        levels = [iter(_branch(request, next(remaining)))]
+    def steps(self) -> Steps[None]:
+        """Raise the first error, or complete the plan."""
+        remaining = iter(self._plan.outcomes)
+        levels = [iter(_branch(self._plan.request, next(remaining)))]
         while levels:
             operation = next(levels[-1], None)
             if operation is None:
@@ -205,6 +238,8 @@ class _Validation:
                 levels.append(iter(_branch(operation.request_txn, next(remaining))))
             else:
                 self._check_operation(kind, operation)
+            self._plan.operations += 1
+            yield 1
 
     def _check_operation(self, kind: str | None, operation: RequestOp) -> None:
         match kind:
@@ -214,6 +249,7 @@ class _Validation:
                 if operation.request_range.revision:
                     self._check_revision(operation.request_range.revision)
             case "request_delete_range":
+                self._plan.deletes.append(operation.request_delete_range)
                 if operation.request_delete_range.range_end == b"\0":
                     self._deleted_from.append(operation.request_delete_range.key)
             case _:
@@ -257,14 +293,10 @@ class _Execution:
         self._bytes_left = RESPONSE_BYTES_MAX
         self._open_ranges: list[OpenRange] = []
 
-    def run(self, request: TxnRequest, outcomes: Sequence[bool]) -> TxnResponse | LargeTxnResponse:
+    def steps(self, plan: TxnPlan) -> Steps[TxnResponse | LargeTxnResponse]:
         """Execute all operations in their order."""
-        response = TxnResponse()
-        self._run_all(request, outcomes, response)
-        return LargeTxnResponse(response, self._open_ranges) if self._open_ranges else response
-
-    def _run_all(self, request: TxnRequest, outcomes: Sequence[bool], response: TxnResponse) -> None:
-        remaining = iter(outcomes)
+        request, remaining = plan.request, iter(plan.outcomes)
+        outermost = response = TxnResponse()
         response.succeeded = next(remaining)
         levels = [(iter(_branch(request, response.succeeded)), response)]
         while levels:
@@ -280,35 +312,33 @@ class _Execution:
                 nested.header.SetInParent()
                 nested.succeeded = next(remaining)
                 levels.append((iter(_branch(operation.request_txn, nested.succeeded)), nested))
+            elif kind == "request_range":
+                if self._needs_response:
+                    self._range(operation.request_range, operation_response)
+            elif kind == "request_put":
+                self._put(operation.request_put, operation_response.response_put)
             else:
-                self._run_operation(kind, operation, operation_response)
-
-    def _run_operation(self, kind: str | None, operation: RequestOp, response: ResponseOp) -> None:
-        if kind == "request_range":
-            if self._needs_response:
-                self._range(operation.request_range, response)
-            return
-        writer, lessor = self._writer, self._lessor
-        assert writer is not None, f"{kind} in a read-only Txn"
-        assert lessor is not None, f"{kind} in a read-only Txn"
-        match kind:
-            case "request_put":
-                previous = _put(writer, lessor, operation.request_put)
-                response.response_put.header.revision = writer.revision
-                if previous is not None and operation.request_put.prev_kv:
-                    response.response_put.prev_kv.MergeFromString(previous)
-            case "request_delete_range":
-                deleted = response.response_delete_range
-                _delete_range(
-                    writer,
-                    lessor,
-                    operation.request_delete_range,
-                    deleted,
-                    needs_response=self._needs_response,
+                yield from self._delete(
+                    operation.request_delete_range, operation_response.response_delete_range
                 )
-                deleted.header.revision = writer.revision
-            case _:
-                raise AssertionError("an empty operation passed check_txn")
+            yield 1
+        return LargeTxnResponse(outermost, self._open_ranges) if self._open_ranges else outermost
+
+    def _put(self, request: PutRequest, response: PutResponse) -> None:
+        writer, lessor = self._writer, self._lessor
+        assert writer is not None, "a put in a read-only Txn"
+        assert lessor is not None, "a put in a read-only Txn"
+        previous = _put(writer, lessor, request)
+        response.header.revision = writer.revision
+        if previous is not None and request.prev_kv:
+            response.prev_kv.MergeFromString(previous)
+
+    def _delete(self, request: DeleteRangeRequest, response: DeleteRangeResponse) -> Steps[None]:
+        writer, lessor = self._writer, self._lessor
+        assert writer is not None, "a delete in a read-only Txn"
+        assert lessor is not None, "a delete in a read-only Txn"
+        yield from delete_steps(writer, lessor, request, response, self._needs_response)
+        response.header.revision = writer.revision
 
     def _range(self, request: RangeRequest, operation: ResponseOp) -> None:
         reader = self._reader
@@ -360,29 +390,3 @@ def _put(writer: Writer, lessor: Lessor, request: PutRequest) -> bytes | None:
     if len(lessor):
         lessor.move_key(key, lease)
     return previous
-
-
-def _delete_range(
-    writer: Writer,
-    lessor: Lessor,
-    request: DeleteRangeRequest,
-    response: DeleteRangeResponse,
-    *,
-    needs_response: bool,
-) -> None:
-    if request.prev_kv and needs_response:
-        for kv in writer.range(request.key, request.range_end).kvs:
-            response.prev_kvs.add().MergeFromString(kv)
-    if len(lessor):
-        _detach_range(writer, lessor, request)
-    response.deleted = writer.delete_range(request.key, request.range_end)
-
-
-def _detach_range(writer: Writer, lessor: Lessor, request: DeleteRangeRequest) -> None:
-    if not request.range_end:
-        keys = [request.key]
-    else:
-        kvs = writer.range(request.key, request.range_end, keys_only=True).kvs
-        keys = [KeyValue.FromString(kv).key for kv in kvs]
-    for key in keys:
-        lessor.move_key(key, 0)

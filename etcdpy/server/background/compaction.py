@@ -73,7 +73,8 @@ class Compactions:
         config, state, began = member.config, member.state, member.clock()
         if self._started_at is None:
             self._started_at = began
-        if state.backend.pending_operations > COMPACTION_OPERATIONS_MAX or self._waits_for_reads(began):
+        is_disk_behind = state.backend.pending_operations > COMPACTION_OPERATIONS_MAX
+        if state.applier.is_busy or is_disk_behind or self._waits_for_reads(began):
             return False
         has_more = state.store.compactor.step(min(config.compaction_batch_limit, member.scheduler.rows_max))
         state.store.metrics.compaction_pauses_ms.observe(1000 * (member.clock() - began))

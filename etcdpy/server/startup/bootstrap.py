@@ -295,7 +295,8 @@ def _open_backend_at(databases: Databases, snapshot_index: int) -> Backend:
 
 def build_state(config: Config, backend: Backend, platform: Platform, replaced: State | None = None) -> State:
     """Return the state on top of a backend. It takes over the watchers and counters of a replaced state."""
-    store = Store(backend, metrics=None if replaced is None else replaced.store.metrics)
+    store_metrics = None if replaced is None else replaced.store.metrics
+    store = Store(backend, metrics=store_metrics, rows_max=platform.scheduler.rows_max)
     if replaced is None:
         hub = WatchHub(store, progress_interval_s=config.watch_progress_notify_interval_s)
     else:

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
     Row = tuple[bytes, bytes]
     Change = tuple[int, bytes, bytes | None]
+    # The rows of all buckets, their keys in order, the changes that are not flushed, and the digest.
+    _View = tuple[list[dict[bytes, bytes]], list[list[bytes] | None], list[Change], int]
 
 # Buckets whose rows depend only on the applied entries. Those of META, INDEX and LINKS also depend on the
 # progress of this member's compaction.
@@ -86,6 +88,9 @@ class MemoryBackend:
         submit: runs the commit of a batch later, unless the power fails before.
         on_record: called with every record of the KEY bucket.
         batch_interval_s: pause between flushes.
+
+    Attributes:
+        touched_rows: counts the rows that are scanned and the records that are written.
     """
 
     size_bytes = 0
@@ -119,6 +124,8 @@ class MemoryBackend:
         self.consistent_index = database.index
         self.consistent_term = database.term
         self.digest = database.digest
+        self.touched_rows = 0
+        self._hidden: _View | None = None
 
     # Reads and writes.
 
@@ -132,6 +139,7 @@ class MemoryBackend:
         assert key, "a key has at least one byte"
         if bucket == _KEY:
             self._on_record(key, value)
+            self.touched_rows += 1
         if bucket in _REPLICATED:
             self.digest = crc32(value, crc32(key, self.digest ^ bucket))
         values = self._buckets[bucket]
@@ -158,7 +166,9 @@ class MemoryBackend:
         keys = self._keys(bucket, start, end)
         size = first_rows or 64
         for low in range(0, len(keys), size):
-            yield [(key, values[key]) for key in keys[low : low + size]]
+            rows = [(key, values[key]) for key in keys[low : low + size]]
+            self.touched_rows += len(rows)
+            yield rows
 
     def page(
         self, bucket: int, start: bytes, end: bytes | None, rows_max: int
@@ -194,6 +204,24 @@ class MemoryBackend:
 
     def entries(self, bucket: int) -> int:
         return len(self._buckets[bucket])
+
+    # Staged writes.
+
+    def begin_staging(self) -> None:
+        assert self._hidden is None, "writes are staged already"
+        assert not self._changes, "the backend has to be flushed before writes are staged"
+        self._hidden = [dict(bucket) for bucket in self._buckets], list(self._ordered), [], self.digest
+
+    def switch_view(self) -> None:
+        assert self._hidden is not None, "no writes are staged"
+        current = self._buckets, self._ordered, self._changes, self.digest
+        self._buckets, self._ordered, self._changes, self.digest = self._hidden
+        self._hidden = current
+
+    def end_staging(self) -> None:
+        assert self._hidden is not None, "no writes are staged"
+        assert not self._hidden[2], "something was written beside the staged changes"
+        self._hidden = None
 
     # Batches.
 

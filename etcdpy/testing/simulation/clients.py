@@ -293,12 +293,15 @@ class GroupClient:
         member.propose(kind, request.SerializeToString(), lambda result: None, member.state.auth.root)
 
     def _read(self, process: Process) -> None:
+        def read() -> None:
+            kvs = process.member.state.store.range(GROUP, GROUP_END).kvs
+            values = [KeyValue.FromString(kv).value for kv in kvs]
+            if values and (len(values) != GROUP_KEYS or len(set(values)) != 1):
+                raise Violation(f"{process.machine.name} has half of a transaction: {values}")
+
         def confirmed(error: Exception | None) -> None:
             if error is None:
-                kvs = process.member.state.store.range(GROUP, GROUP_END).kvs
-                values = [KeyValue.FromString(kv).value for kv in kvs]
-                if values and (len(values) != GROUP_KEYS or len(set(values)) != 1):
-                    raise Violation(f"{process.machine.name} has half of a transaction: {values}")
+                process.member.scheduler.add(read)
 
         process.member.confirm_read(confirmed)
 

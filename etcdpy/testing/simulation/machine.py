@@ -24,10 +24,10 @@ from etcdpy.server.member import Member
 from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.platform import Limits, MemberLoop, Platform
 from etcdpy.server.runtime import Runtime
-from etcdpy.server.scheduler import Scheduler
+from etcdpy.server.scheduler import ROWS_MAX, Scheduler
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
 from etcdpy.testing.simulation.backend import Database, MemoryBackend
-from etcdpy.testing.simulation.checkers import MemberView
+from etcdpy.testing.simulation.checkers import MemberView, Violation
 from etcdpy.testing.simulation.disk import PowerLost, SimDisk
 from etcdpy.testing.simulation.peers import SimPeers
 from etcdpy.v2.extension import V2Extension
@@ -58,6 +58,11 @@ TOKEN_TTL_S = 300.0
 STALL_S = 0.2
 # A process that continues after a pause has read all its input within this time.
 WAKING_S = 0.01
+# One turn may touch so many times the rows of a step: a step scans rows before it writes them, and a small
+# entry is never interrupted.
+TURN_STEPS_MAX = 8
+# The longest time between two steps of long work, in runs with small steps.
+STEP_S_MAX = 0.01
 
 
 class DiskSpeed:
@@ -109,6 +114,8 @@ class World:
         self.machines: dict[int, Machine] = {}
         self.events: Counter[str] = Counter()
         self.limits = Limits(SEGMENT_BYTES, checkpoint_interval_s=CHECKPOINT_INTERVAL_S)
+        self.rows_max = ROWS_MAX
+        """The rows of one step. If they are fewer than in production, each step takes simulated time."""
         self.delayed_share = 0.1
         """The share of events after which a process runs its callbacks with a delay."""
 
@@ -125,13 +132,29 @@ class CheckedMember(Member):
             self.process.unsaved = ready if ready.must_sync else None
         return ready
 
+    def run(self, callback: Callable[[], None]) -> None:
+        backend = self.process.backend
+        backend.touched_rows = 0
+        is_catching_up = self.state.hub.has_unsynced
+        super().run(callback)
+        rows_max = TURN_STEPS_MAX * self.scheduler.rows_max
+        if backend.touched_rows > rows_max and not is_catching_up:
+            raise Violation(f"one turn has touched {backend.touched_rows} rows, more than {rows_max}")
+
     def apply(self, ready: Ready) -> None:
+        index = self.applied_index
         super().apply(ready)
+        self._check_applied(is_changed=self.applied_index > index)
+
+    def report_applied(self) -> None:
+        self._check_applied(is_changed=True)
+        super().report_applied()
+
+    def _check_applied(self, *, is_changed: bool) -> None:
         self.process.record_lessor_role()
-        if ready.committed_entries:
+        if is_changed and not self.node.has_unsaved_snapshot:
             self.process.check_store()
-            if any(entry.type for entry in ready.committed_entries):
-                self.process.world.raft_checker.configured(self.applied_index, self.node.conf_state.voters)
+            self.process.world.raft_checker.configured(self.applied_index, self.node.conf_state.voters)
 
 
 def founding_entries(cluster: Cluster) -> list[Entry]:
@@ -260,7 +283,7 @@ class Process:
             tokens=SimTokens(world.clock, world.rng),
             worker=self,
             login_worker=self,
-            scheduler=Scheduler(self.call_soon, world.clock.time),
+            scheduler=Scheduler(self._call_step, world.clock.time, rows_max=world.rows_max, slice_s=0.0),
             limits=world.limits,
             extension=V2Extension,
         )
@@ -358,6 +381,8 @@ class Process:
     def receive_snapshot(self, message: Message, database: Database) -> None:
         """Store the database, then handle the message."""
         assert message.snapshot is not None, message
+        if self.member.state.applier.is_busy:
+            self.world.events["snapshot during a large entry"] += 1
         self.machine.received[message.snapshot.index] = database
         self.step(message)
 
@@ -366,6 +391,12 @@ class Process:
     def call_soon(self, callback: Callable[..., object], *arguments: Any) -> None:
         """Call after the current event has been handled."""
         self._soon.append((callback, arguments))
+
+    def _call_step(self, callback: Callable[[], None]) -> None:
+        if self.world.rows_max < ROWS_MAX:
+            self.call_later(STEP_S_MAX * self.world.rng.random(), callback)
+        else:
+            self.call_soon(callback)
 
     def call_later(self, delay_s: float, callback: Callable[..., object], *arguments: Any) -> None:
         """Call after a delay; if the process is paused then, when it continues."""
@@ -431,6 +462,8 @@ class Process:
     def die(self) -> None:
         """Leave the disk and the database in the state after a crash."""
         self.alive = False
+        if self.member.state.applier.is_busy:
+            self.world.events["crash during a large entry"] += 1
         rng, disk = self.world.rng, self.machine.disk
         for job, _ in self._jobs:
             if rng.random() < 0.3:

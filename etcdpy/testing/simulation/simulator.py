@@ -23,6 +23,7 @@ from etcdpy.cluster import Member
 from etcdpy.cluster.bootstrap import Cluster, new_cluster
 from etcdpy.config.settings import Config
 from etcdpy.raft.messages import Message, Role
+from etcdpy.testing.simulation import bulk
 from etcdpy.testing.simulation.checkers import RaftChecker, StoreChecker, Violation
 from etcdpy.testing.simulation.clients import Client, GroupClient, History, Workload
 from etcdpy.testing.simulation.clock import SimClock
@@ -107,6 +108,9 @@ class Simulator:
         self.operators: list[Operator] = [self.history_operator]
         if rng.random() < 0.5:
             self.operators.append(AuthOperator(self.world, choose, rng.choice((0.05, 0.2))))
+        if seed % 4 >= 2:  # half of the runs with each size
+            self.world.rows_max = bulk.ROWS_MAX
+            self.operators.append(bulk.BulkClient(self.world, choose))
         pause_s = rng.choice((0.2, 1.0))
         self.operators.append(
             MembershipOperator(self.world, choose, pause_s, self._add_machine, members, rng.random() < 0.5)

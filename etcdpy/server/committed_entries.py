@@ -1,0 +1,208 @@
+"""Applies the committed entries of a member in their order, and returns the results to their proposers.
+
+Usually they are applied in the turn in which raft commits them. What exceeds the rows of one step, such as a
+backlog or a large entry (`server.apply.stepped_write`), continues as a job of the scheduler. The applied
+index moves only after the last step of an entry.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final
+
+from google.protobuf.message import DecodeError
+
+from etcdpy.cluster.member import MalformedMember
+from etcdpy.cluster.membership import MembershipError
+from etcdpy.raft import codec as raft_codec
+from etcdpy.raft.messages import ConfChangeType
+from etcdpy.server.apply.alarms import NOSPACE
+from etcdpy.server.apply.requests import decode_entry
+from etcdpy.server.errors import NoSpace, PermanentlyRemoved, UnreadableEntry
+from etcdpy.server.proposals import Result
+from etcdpy.server.report import member_log
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.backend import BackendError
+    from etcdpy.raft.messages import Entry
+    from etcdpy.server.member import Member
+    from etcdpy.server.proposals import PendingProposals
+
+# A removed member keeps running for this long after it has applied its removal. So the caller who removed it
+# gets a response, and the other members learn that the removal is committed.
+REMOVED_STOP_DELAY_S: Final = 1.0
+# Requests whose response may cost much more than their changes.
+_READING_KINDS: Final = frozenset({"txn", "delete_range"})
+# An entry counts as one more row for each 4 KiB of its data.
+_ROW_BYTES_SHIFT: Final = 12
+_NAME: Final = "entries"
+
+
+class CommittedEntries:
+    """The entries that are committed and not applied yet. The first one may be partly applied."""
+
+    def __init__(self, member: Member, pending: PendingProposals) -> None:
+        self._member = member
+        self._pending = pending
+        self._waiting: deque[Entry] = deque()
+        self._job = member.scheduler.job(_NAME, self._step, self._waiting.__len__)
+        self._rows_left = member.scheduler.rows_max
+        self._awaits_flush = False
+        # The backend already contains the entries up to here. After a restart they are only counted again.
+        self._covered_index = member.state.backend.consistent_index
+
+    def begin_turn(self) -> None:
+        """Allow the rows of one step, for all entries that are added until the next call."""
+        self._rows_left = self._member.scheduler.rows_max
+
+    def add(self, entries: Sequence[Entry]) -> None:
+        """Apply entries after those that are waiting, now or later."""
+        self._waiting.extend(entries)
+        if self._apply_some():
+            self._job.wake()
+
+    def skip_to(self, index: int) -> None:
+        """Drop all waiting entries, because the state is that of a snapshot at `index` now."""
+        self._waiting.clear()
+        self._awaits_flush = False
+        self._covered_index = index
+
+    def _step(self) -> bool:
+        self.begin_turn()
+        has_more = self._apply_some()
+        self._member.report_applied()
+        return has_more
+
+    def _apply_some(self) -> bool:
+        """Apply entries until the rows are used up. Return whether that could continue at once."""
+        member, waiting = self._member, self._waiting
+        # Raft has already taken the configuration from a received snapshot, which contains these entries.
+        if self._awaits_flush or member.node.has_unsaved_snapshot:
+            return False
+        started_at, first_index = member.clock(), member.applied_index
+        try:
+            while waiting and self._rows_left > 0 and self._apply(waiting[0]):
+                entry = waiting.popleft()
+                member.applied_index = entry.index
+                member.applied_term = entry.term
+        finally:  # also if an entry cannot be applied, because the backend contains those before it
+            if member.applied_index > self._covered_index:
+                # Until then, the backend is ahead of the entries that are counted again after a restart.
+                # Its index must not go back, or entries would be applied twice after the next crash.
+                member.state.backend.set_consistent(member.applied_index, member.applied_term)
+        if member.state.hub.pending_revisions:
+            member.background.watch_delivery.deliver()
+        self._record(started_at, member.applied_index - first_index)
+        return bool(waiting) and not self._awaits_flush
+
+    def _record(self, started_at: float, entries: int) -> None:
+        member = self._member
+        operations = member.state.applier.touched
+        if operations:
+            now = member.clock()
+            took_s = now - started_at
+            member.metrics.batch_applied(operations, took_s, now)
+            member.scheduler.note(_NAME, took_s)
+            if took_s > member.config.warning_apply_duration_s:
+                member.metrics.slow_applies += 1
+                member_log.applied_slowly(member.log, took_s, member.config.warning_apply_duration_s, entries)
+
+    def _apply(self, entry: Entry) -> bool:
+        """Apply an entry, or its next step. Return whether it is complete."""
+        member, index = self._member, entry.index
+        assert index == member.applied_index + 1, f"applying {index} after {member.applied_index}"
+        is_covered = index <= self._covered_index
+        self._rows_left -= 1
+        if entry.type:  # NORMAL is 0
+            self._apply_conf_change(entry, is_covered)
+        elif is_covered:
+            pass
+        elif entry.data:
+            return self._apply_request(entry)
+        elif member.is_leader and entry.term == member.raft_term and not member.state.lessor.is_primary:
+            # The first entry of this leader's term. From now on it decides when leases expire.
+            member.state.lessor.promote(member.clock(), member.config.election_timeout_ms / 1000)
+        return True
+
+    def _apply_request(self, entry: Entry) -> bool:
+        applier = self._member.state.applier
+        request: Any = None
+        if applier.is_busy:
+            result = applier.resume(self._rows_left + 1)
+        else:
+            try:
+                decoded = decode_entry(entry.data)
+            except DecodeError as error:
+                raise UnreadableEntry(entry.index, entry.term, error) from error
+            if decoded is None:
+                return True
+            kind, request, info = decoded
+            needs_response = kind not in _READING_KINDS or entry.data in self._pending
+            result = applier.apply(kind, request, info, entry.index, needs_response, self._rows_left + 1)
+        self._rows_left -= applier.rows + (len(entry.data) >> _ROW_BYTES_SHIFT)
+        if result is not None:
+            self._answer(entry, applier.kind_name, request, result)
+        elif applier.needs_flush:
+            self._flush()
+        return result is not None
+
+    def _flush(self) -> None:
+        """Flush the entries before a large one, which continues then."""
+        member = self._member
+        backend = member.state.backend
+
+        def flushed(error: BackendError | None) -> None:
+            # After an error the member ends, or a snapshot has replaced the backend.
+            if error is None and member.state.backend is backend:
+                self._awaits_flush = False
+                self._job.wake()
+
+        self._awaits_flush = True
+        if member.applied_index > self._covered_index:
+            backend.set_consistent(member.applied_index, member.applied_term)
+        backend.flush(flushed)
+
+    def _answer(self, entry: Entry, kind: str, request: Any, result: Result) -> None:
+        """Pass a result to the proposal that waits for it, if there is one."""
+        member = self._member
+        proposal = self._pending.take(entry.data)
+        if proposal is not None:
+            member.metrics.requests.answered(kind, proposal.started_at)
+        if isinstance(result.error, NoSpace) and not member.state.alarms.is_active(NOSPACE):
+            member_log.quota_exceeded(member.log, member.state.quota.limit_bytes)
+            member.raise_no_space(lambda: None if proposal is None else proposal.done(result))
+        elif proposal is None:
+            return
+        elif kind == "compaction" and request.physical and result.error is None:
+            member.background.compactions.when_finished(lambda: proposal.done(result))
+        else:
+            proposal.done(result)
+
+    def _apply_conf_change(self, entry: Entry, is_covered: bool) -> None:
+        member = self._member
+        change = raft_codec.decode_conf_change(entry.data)
+        proposal = self._pending.take(entry.data)
+        error: Exception | None = None
+        if is_covered:
+            # Raft has started with the configuration after all covered changes. Node id 0 changes nothing.
+            change = replace(change, node_id=0)
+        else:
+            try:
+                member.state.membership.apply(change)
+            except (MembershipError, MalformedMember) as refusal:
+                error = refusal
+                change = replace(change, node_id=0)
+        member.node.apply_conf_change(change)
+        member.refresh_configuration()
+        if not is_covered:
+            member.on_membership_change()
+        if change.node_id == member.member_id and change.type is ConfChangeType.REMOVE_NODE:
+            member_log.removed(member.log)
+            member.background.call_later(
+                REMOVED_STOP_DELAY_S, lambda: member.on_failure(PermanentlyRemoved())
+            )
+        if proposal is not None:
+            proposal.done(Result(error=error))

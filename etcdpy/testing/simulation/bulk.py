@@ -1,0 +1,85 @@
+"""A client whose requests are so large that a simulated member applies them in steps."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.testing.simulation.checkers import Violation
+from etcdpy.testing.simulation.operators import Operator
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from google.protobuf.message import Message
+
+    from etcdpy.testing.simulation.machine import Process, World
+
+# The rows of one step in runs with this client. Its keys are more than any turn may touch.
+ROWS_MAX = 6
+KEYS = 72
+START, END = b"b/", b"b0"
+# Share of the actions that write. The others check the members.
+WRITES = 0.08
+LEASE_TTL_S = 2
+
+
+class BulkClient(Operator):
+    """Writes many keys at once, and removes them by a range delete, a Txn or the end of their lease.
+
+    It also checks that no member shows a part of such a change, and counts the faults in the middle of one.
+    """
+
+    def __init__(self, world: World, choose_process: Callable[[], Process | None]) -> None:
+        super().__init__(world, choose_process, 0.05)
+        self._lease_id = 0
+
+    def act(self, process: Process) -> None:
+        """Check all members, and sometimes propose a change."""
+        for machine in self._world.machines.values():
+            if machine.process is not None and machine.process.member.state.applier.is_busy:
+                self._world.events["read during a large entry"] += 1
+                _check_whole(machine.process)
+        _check_whole(process)
+        if not self.stopped and self._rng.random() < WRITES:
+            has_keys = process.member.state.store.current(START + b"0") is not None
+            (self._remove if has_keys else self._write)(process)
+
+    def _write(self, process: Process) -> None:
+        self._lease_id = self._rng.choice((0, process.member.request_ids.next_lease_id()))
+        if self._lease_id:
+            self._propose(process, "lease_grant", pb.LeaseGrantRequest(ID=self._lease_id, TTL=LEASE_TTL_S))
+        value, request = b"%d" % self._rng.getrandbits(32), pb.TxnRequest()
+        for number in range(KEYS):
+            put = request.success.add().request_put
+            put.key, put.value, put.lease = START + b"%d" % number, value, self._lease_id
+        self._propose(process, "txn", request)
+
+    def _remove(self, process: Process) -> None:
+        delete = pb.DeleteRangeRequest(key=START, range_end=END, prev_kv=self._rng.random() < 0.5)
+        draw = self._rng.random()
+        if self._lease_id and draw < 0.5:
+            self._propose(process, "lease_revoke", pb.LeaseRevokeRequest(ID=self._lease_id))
+        elif draw < 0.75:
+            self._propose(process, "delete_range", delete)
+        else:
+            exist = pb.Compare(key=START, range_end=END, result=pb.Compare.GREATER, version=0)
+            operations = [pb.RequestOp(request_delete_range=delete)]
+            self._propose(process, "txn", pb.TxnRequest(compare=[exist], success=operations))
+
+    def _propose(self, process: Process, kind: str, request: Message) -> None:
+        member = process.member
+        member.propose(
+            kind, request.SerializeToString(), self._counting(f"large {kind}"), member.state.auth.root
+        )
+
+
+def _check_whole(process: Process) -> None:
+    store = process.member.state.store
+    values = {KeyValue.FromString(kv).value for kv in store.range(START, END).kvs}
+    found, counted = len(store.range(START, END, keys_only=True).kvs), store.counts.count(START, END)
+    if (len(values), found, counted) not in ((0, 0, 0), (1, KEYS, KEYS)):
+        raise Violation(
+            f"{process.machine.name} shows {found} keys, counts {counted}, with the values {values}"
+        )
