@@ -240,11 +240,12 @@ class RawNode:
         self._outstanding = ready
         return ready
 
-    def advance(self, ready: Ready, *, is_applied: bool = True) -> None:
+    def advance(self, ready: Ready, applied: int | None = None) -> None:
         """Report that everything in `ready` was saved and sent.
 
         Args:
-            is_applied: whether its committed entries were applied, too. If not, `applied_to` reports that.
+            applied: the last applied index; by default that of its last committed entry. `applied_to`
+                reports the entries that are applied later.
         """
         assert ready is self._outstanding, "advance() takes the Ready that is outstanding"
         self._outstanding = None
@@ -254,13 +255,14 @@ class RawNode:
             log.applied_to(ready.snapshot.index)
         if ready.entries:
             log.stable_to(ready.entries[-1].index, ready.entries[-1].term)
-        if ready.committed_entries:
-            if is_applied:
-                log.applied_to(ready.committed_entries[-1].index)
-            if core.config.uncommitted_bytes_max:
-                # Entries of earlier leaders were never counted, so the difference may be negative.
-                size = sum(len(entry.data) for entry in ready.committed_entries)
-                core.uncommitted_bytes = max(core.uncommitted_bytes - size, 0)
+        if applied is None:
+            applied = ready.committed_entries[-1].index if ready.committed_entries else 0
+        if applied > log.applied:
+            log.applied_to(applied)
+        if ready.committed_entries and core.config.uncommitted_bytes_max:
+            # Entries of earlier leaders were never counted, so the difference may be negative.
+            size = sum(len(entry.data) for entry in ready.committed_entries)
+            core.uncommitted_bytes = max(core.uncommitted_bytes - size, 0)
         for vote in self._outstanding_votes:
             core.step(vote)
         self._outstanding_votes = []

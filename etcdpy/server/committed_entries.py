@@ -22,6 +22,7 @@ from etcdpy.server.apply.requests import decode_entry
 from etcdpy.server.errors import NoSpace, PermanentlyRemoved, UnreadableEntry
 from etcdpy.server.proposals import Result
 from etcdpy.server.report import member_log
+from etcdpy.server.scheduler import SLICE_S
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -42,21 +43,21 @@ _NAME: Final = "entries"
 
 
 class CommittedEntries:
-    """The entries that are committed and not applied yet. The first one may be partly applied."""
+    """The entries that are committed and not applied yet. The first one may be partly applied.
+
+    Attributes:
+        rows_left: how much more may be applied at once. Each turn of the raft loop and each step resets it.
+    """
 
     def __init__(self, member: Member, pending: PendingProposals) -> None:
         self._member = member
         self._pending = pending
         self._waiting: deque[Entry] = deque()
         self._job = member.scheduler.job(_NAME, self._step, self._waiting.__len__)
-        self._rows_left = member.scheduler.rows_max
+        self.rows_left = member.scheduler.rows_max
         self._awaits_flush = False
         # The backend already contains the entries up to here. After a restart they are only counted again.
         self._covered_index = member.state.backend.consistent_index
-
-    def begin_turn(self) -> None:
-        """Allow the rows of one step, for all entries that are added until the next call."""
-        self._rows_left = self._member.scheduler.rows_max
 
     def add(self, entries: Sequence[Entry]) -> None:
         """Apply entries after those that are waiting, now or later."""
@@ -71,7 +72,7 @@ class CommittedEntries:
         self._covered_index = index
 
     def _step(self) -> bool:
-        self.begin_turn()
+        self.rows_left = self._member.scheduler.rows_max
         has_more = self._apply_some()
         self._member.report_applied()
         return has_more
@@ -84,7 +85,7 @@ class CommittedEntries:
             return False
         started_at, first_index = member.clock(), member.applied_index
         try:
-            while waiting and self._rows_left > 0 and self._apply(waiting[0]):
+            while waiting and self.rows_left > 0 and self._apply(waiting[0]):
                 entry = waiting.popleft()
                 member.applied_index = entry.index
                 member.applied_term = entry.term
@@ -105,7 +106,8 @@ class CommittedEntries:
             now = member.clock()
             took_s = now - started_at
             member.metrics.batch_applied(operations, took_s, now)
-            member.scheduler.note(_NAME, took_s)
+            if took_s > SLICE_S:
+                member.scheduler.note(_NAME, took_s)
             if took_s > member.config.warning_apply_duration_s:
                 member.metrics.slow_applies += 1
                 member_log.applied_slowly(member.log, took_s, member.config.warning_apply_duration_s, entries)
@@ -115,7 +117,7 @@ class CommittedEntries:
         member, index = self._member, entry.index
         assert index == member.applied_index + 1, f"applying {index} after {member.applied_index}"
         is_covered = index <= self._covered_index
-        self._rows_left -= 1
+        self.rows_left -= 1
         if entry.type:  # NORMAL is 0
             self._apply_conf_change(entry, is_covered)
         elif is_covered:
@@ -131,7 +133,7 @@ class CommittedEntries:
         applier = self._member.state.applier
         request: Any = None
         if applier.is_busy:
-            result = applier.resume(self._rows_left + 1)
+            result = applier.resume(self.rows_left + 1)
         else:
             try:
                 decoded = decode_entry(entry.data)
@@ -141,8 +143,8 @@ class CommittedEntries:
                 return True
             kind, request, info = decoded
             needs_response = kind not in _READING_KINDS or entry.data in self._pending
-            result = applier.apply(kind, request, info, entry.index, needs_response, self._rows_left + 1)
-        self._rows_left -= applier.rows + (len(entry.data) >> _ROW_BYTES_SHIFT)
+            result = applier.apply(kind, request, info, entry.index, needs_response, self.rows_left + 1)
+        self.rows_left -= applier.rows + (len(entry.data) >> _ROW_BYTES_SHIFT)
         if result is not None:
             self._answer(entry, applier.kind_name, request, result)
         elif applier.needs_flush:

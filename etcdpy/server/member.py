@@ -220,7 +220,7 @@ class Member:
             return
         # Leases that are not revoked hold the memory and keys that slow the member down.
         if (
-            self._is_inbox_full
+            self._inbox.request_bytes > WAITING_BYTES_MAX
             and not as_leader
             and not (kind == "lease_revoke" and self._prioritizes_revokes)
         ):
@@ -252,7 +252,7 @@ class Member:
         if self.is_stopped:
             done(Result(error=Stopped()))
             return
-        if self._is_inbox_full and not as_leader:
+        if self._inbox.request_bytes > WAITING_BYTES_MAX and not as_leader:
             done(Result(error=TooManyRequests()))
             return
         encoded = encode(self.request_ids.next())
@@ -310,15 +310,6 @@ class Member:
         callbacks, self._alarm_callbacks = self._alarm_callbacks, []
         for done in callbacks:
             done()
-
-    @property
-    def _is_behind(self) -> bool:
-        """Whether new writes have to wait until earlier ones have been applied or flushed."""
-        return self.is_overloaded or self.node.commit - self.applied_index > UNAPPLIED_ENTRIES_MAX
-
-    @property
-    def _is_inbox_full(self) -> bool:
-        return self._inbox.request_bytes > WAITING_BYTES_MAX
 
     @property
     def _led_term(self) -> int:
@@ -470,8 +461,11 @@ class Member:
             for data in inbox.propose_decisions(node, self._led_term):
                 if (proposal := self._pending.take(data)) is not None:
                     proposal.done(Result(error=LeaderChanged()))
-        if inbox.requests and not self._is_behind and self._can_propose():
-            inbox.propose_requests(node)
+        if inbox.requests and self._can_propose():
+            # New writes wait while many earlier ones have not been applied or flushed.
+            is_behind = self.is_overloaded or node.commit - self.applied_index > UNAPPLIED_ENTRIES_MAX
+            if not is_behind:
+                inbox.propose_requests(node)
         if inbox.changes and self._can_propose():
             inbox.propose_changes(node)
         if self._reads.arrived:

@@ -47,6 +47,7 @@ class RaftLoop:
         self._transport = transport
         self._call_soon = call_soon
         self._is_scheduled = False
+        self._reported_index = member.applied_index  # to raft and the background tasks
         self._saving: Ready | None = None
         self._held_messages: Sequence[Message] = ()
         self.on_turn_end: Callable[[], None] = _nothing
@@ -73,7 +74,7 @@ class RaftLoop:
         """Process one `Ready` after another, until raft has no more output or a save is in progress."""
         self._is_scheduled = False
         member = self._member
-        member.committed.begin_turn()
+        member.committed.rows_left = member.scheduler.rows_max
         while self._saving is None and not member.is_stopped:
             ready = member.next_ready()
             if ready is None:
@@ -114,20 +115,19 @@ class RaftLoop:
         if ready.snapshot is not None:
             # The state may only be replaced after the log names the snapshot.
             member.apply(ready)
-        member.node.advance(ready, is_applied=False)
-        self._report_applied()
+        member.node.advance(ready, member.applied_index)
+        if member.applied_index > self._reported_index:
+            self._reported_index = member.applied_index
+            member.background.entries_applied()
 
     def _applied(self) -> None:
         """Continue after entries were applied outside of a turn. During a save, `_finish` does that."""
-        if self._saving is None and not self._member.is_stopped:
-            self._report_applied()
-            self.wake()
-
-    def _report_applied(self) -> None:
         member = self._member
-        if member.applied_index > member.node.applied:
+        if self._saving is None and member.applied_index > self._reported_index and not member.is_stopped:
+            self._reported_index = member.applied_index
             member.node.applied_to(member.applied_index)
             member.background.entries_applied()
+            self.wake()
 
 
 def _nothing() -> None:

@@ -10,7 +10,7 @@ from tests.support import call_path
 
 ROOT = Path(__file__).resolve().parents[2]
 # Calls and files that a request may take. Lower a number when a path gets shorter; do not raise one.
-LIMITS = {"put": (185, 35), "range": (56, 21), "append": (232, 35)}
+LIMITS = {"put": (170, 35), "range": (56, 21), "append": (220, 35)}
 SECTIONS = {
     "put": "A Put",
     "range": "A linearizable Range",

@@ -80,7 +80,8 @@ class KV(Service):
         """Write a key."""
         simple = fast_decode_put(data)
         if simple is not None:
-            self._check_space(simple)
+            if not self._member.has_space(simple):  # `_check_space` without the call
+                raise NoSpace
             self.propose_canonical(call, "put", data)
             return
         request = decode_request(PutRequest, data)

@@ -47,6 +47,7 @@ class Applier:
 
     Attributes:
         kinds: the table of all kinds of requests, by name.
+        is_busy: whether a request is not complete. Nothing else may write to the backend until it is.
         kind_name: the kind of the latest request.
         rows: the number of rows that the latest `apply` or `resume` has visited, if it could be many.
         touched: the kinds that were applied since the member last recorded their durations.
@@ -78,6 +79,7 @@ class Applier:
         self._needs_response = True
         self._fits = True
         self._write: SteppedWrite | None = None
+        self.is_busy = False
         self.kind_name = ""
         self.rows = 0
         self._stores_checkpoints = stores_checkpoints
@@ -149,11 +151,6 @@ class Applier:
         return self.resume(rows_max) if response is None else self._finish(kind, response, None)
 
     @property
-    def is_busy(self) -> bool:
-        """Whether a request is not complete. Nothing else may write to the backend until it is."""
-        return self._write is not None
-
-    @property
     def needs_flush(self) -> bool:
         """Whether the backend has to be flushed before the next `resume`."""
         return self._write is not None and self._write.needs_flush
@@ -165,12 +162,12 @@ class Applier:
         try:
             response = write.resume(rows_max)
         except (ServerError, MvccError, LeaseError) as error:
-            self._write, self.rows = None, write.rows
+            self._write, self.is_busy, self.rows = None, False, write.rows
             return self._finish(self.kinds[self.kind_name], None, error)
         self.rows = write.rows
         if response is None:
             return None
-        self._write = None
+        self._write, self.is_busy = None, False
         return self._finish(self.kinds[self.kind_name], response, None)
 
     def _finish(self, kind: RequestKind, response: Response | None, error: Exception | None) -> Result:
@@ -221,6 +218,7 @@ class Applier:
 
     def _begin_steps(self) -> SteppedWrite:
         self._write = write = SteppedWrite(self._store, self._hub, self._lessor)
+        self.is_busy = True
         return write
 
     def _end(self, txn: WriteTxn) -> None:

@@ -69,7 +69,8 @@ class BackgroundTasks:
             self.publishing.maybe_publish()  # after the first entry of a new leader: clients wait for it
         self._maybe_flush(self._member.clock())
         self._snapshots.maybe_snapshot()
-        self.compactions.resume()
+        if self._member.state.store.compactor.is_pending:
+            self.compactions.resume()
 
     def leader_found(self) -> None:
         """Publish this member soon, because the start of the server waits for it."""
