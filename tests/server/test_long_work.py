@@ -13,7 +13,6 @@ from etcdpy.client import AsyncClient
 from etcdpy.mvcc import Compacted, Store
 from etcdpy.server.background.compaction import COMPACTION_HOLD_S_MAX
 from etcdpy.server.errors import TooManyRequests
-from etcdpy.server.scheduler import SLICE_S, Scheduler
 from etcdpy.server.snapshots import SNAPSHOT_FILES_MAX, SnapshotExpired, SnapshotReader, SnapshotWriter
 from tests.support.waiting import wait_until
 from tests.support.worker import ImmediateWorker
@@ -157,41 +156,18 @@ async def test_a_compaction_waits_for_a_read_for_a_limited_time(server: Server, 
         slow.read()
 
 
-def test_long_steps_run_in_separate_iterations_of_the_event_loop() -> None:
-    turns: list[Callable[[], None]] = []
-    done: list[str] = []
-
-    def work(name: str) -> Callable[[], None]:
-        def step() -> None:
-            done.append(name)
-
-        return step
-
-    queue = Scheduler(turns.append, clock=lambda: 2 * SLICE_S * len(done))
-    for name in "abc":
-        queue.run(work(name))
-    assert done == ["a"]
-    assert len(turns) == 1
-    turns.pop()()
-    assert done == ["a", "b"]
-    queue.add(work("d"))
-    while turns:
-        turns.pop()()
-    assert done == ["a", "b", "c", "d"]
-    queue.run(lambda: done.append("at once"))
-    assert done[-1] == "at once"
-
-
-def test_a_failed_step_does_not_stop_later_steps() -> None:
-    turns: list[Callable[[], None]] = []
-    done: list[int] = []
-    queue = Scheduler(turns.append, clock=lambda: 0.0)
-    queue.add(lambda: done.append(1 // 0))
-    queue.add(lambda: done.append(1))
-    with pytest.raises(ZeroDivisionError):
-        turns.pop()()
-    turns.pop()()
-    assert done == [1]
+@with_member
+async def test_a_compaction_does_not_wait_for_a_read_if_the_database_is_nearly_full(
+    server: Server, client: AsyncClient
+) -> None:
+    state = server.member.state
+    await client.put("key", "old")
+    unread = state.store.paged_range(b"\0", b"\0", 0, chunk_bytes=100)
+    await client.put("key", "new")
+    state.quota.limit_bytes = state.backend.size_in_use_bytes
+    await client.compact(state.store.revision, physical=True)
+    with pytest.raises(Compacted):
+        unread.read()
 
 
 @with_member

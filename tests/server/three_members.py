@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from etcdpy.server.scheduler import ROWS_MAX
 from etcdpy.testing.simulation.simulator import HEARTBEAT_MS, Simulator
 
 if TYPE_CHECKING:
@@ -25,8 +26,9 @@ TICKS_MAX = 1000
 class ThreeMembers:
     """Three members without faults except those that the test causes. The test controls the clock."""
 
-    def __init__(self) -> None:
+    def __init__(self, rows_max: int = ROWS_MAX) -> None:
         simulator = Simulator(1, 3)
+        simulator.world.rows_max = rows_max
         simulator.world.lazy = 0.0
         self.clock, network = simulator.clock, simulator.network
         self._network = network

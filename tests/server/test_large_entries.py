@@ -1,0 +1,137 @@
+"""What a member does while it applies a large entry, or a backlog of entries."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server import member as member_module
+from etcdpy.server.errors import CallerDeadline, TooManyRequests
+from etcdpy.server.inbox import PROPOSAL_OVERHEAD_BYTES
+from tests.server.three_members import LEASE, ThreeMembers
+
+pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+
+ROWS_MAX = 6
+KEYS = 600
+DELETE_ALL = pb.DeleteRangeRequest(key=b"big/", range_end=b"big0")
+
+
+def filled(keys=KEYS):
+    """Return a cluster with so many keys that deleting them takes about half a second, and its leader."""
+    cluster = ThreeMembers(rows_max=ROWS_MAX)
+    leader = cluster.elect()
+    cluster.propose(leader, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=600))
+    operations = [{"request_put": {"key": b"big/%d" % number, "lease": LEASE}} for number in range(keys)]
+    cluster.propose(leader, "txn", pb.TxnRequest(success=operations))
+    revision = leader.member.state.store.revision
+    cluster.run_until(lambda: all(one.member.state.store.revision == revision for one in cluster.processes))
+    return cluster, leader
+
+
+def start(process, kind, request):
+    results = []
+    process.member.propose(kind, request.SerializeToString(), results.append)
+    process.run_pending()
+    return results
+
+
+def start_delete(cluster, leader):
+    results = start(leader, "delete_range", DELETE_ALL)
+    cluster.run_until(lambda: leader.member.state.applier.is_busy)
+    return results
+
+
+def test_renewals_and_stale_reads_go_on_while_later_entries_and_linearizable_reads_wait():
+    cluster, leader = filled()
+    member, store = leader.member, leader.member.state.store
+    applied = member.node.applied
+    deleted = start_delete(cluster, leader)
+    put = start(leader, "put", pb.PutRequest(key=b"big/new"))
+    counts = []
+    member.confirm_read(lambda error: counts.append(store.counts.total))
+    cluster.run_until(lambda: member.node.commit == applied + 2)
+
+    assert (deleted, put, counts, member.node.applied) == ([], [], [], applied)
+    assert store.counts.total == KEYS
+    assert leader.api.maybe_renew_lease(LEASE) == 600
+
+    cluster.run_until(lambda: deleted and put and counts)
+    assert (deleted[0].response.deleted, put[0].revision) == (KEYS, deleted[0].revision + 1)
+    assert counts[0] <= 1
+
+
+def test_lease_requests_wait_for_a_grant_and_for_the_keys_behind_a_large_entry():
+    cluster, leader = filled()
+    committed = leader.member.node.commit
+    start_delete(cluster, leader)
+    start(leader, "lease_grant", pb.LeaseGrantRequest(ID=8, TTL=60))
+    cluster.run_until(lambda: leader.member.node.commit == committed + 2)
+    assert leader.member.state.lessor.lookup(8) is None
+    results = []
+    leader.api.renew_lease(8, results.append)
+    leader.api.lease_time_to_live(pb.LeaseTimeToLiveRequest(ID=8), results.append)
+    leader.api.lease_time_to_live(pb.LeaseTimeToLiveRequest(ID=LEASE, keys=True), results.append)
+    cluster.run_until(lambda: len(results) == 3)
+    assert (results[0].response.TTL, results[1].response.grantedTTL) == (60, 60)
+    assert not results[2].response.keys
+
+
+def test_a_new_leader_measures_leases_only_after_the_entries_before_its_term():
+    cluster, old = filled(3 * KEYS)
+    new = next(one for one in cluster.processes if one is not old)
+    start_delete(cluster, old)
+    old.member.propose_empty()
+    old.member.transfer_leadership(new.member.member_id, lambda error: None)
+    cluster.run_until(lambda: new.member.is_leader)
+    assert new.member.state.applier.is_busy
+    assert not new.member.state.lessor.is_primary
+    cluster.run_until(lambda: new.member.state.lessor.is_primary)
+    assert new.member.applied_term == new.member.raft_term
+
+
+def test_writes_wait_while_the_member_is_behind(monkeypatch):
+    cluster, leader = filled()
+    monkeypatch.setattr(member_module, "UNAPPLIED_ENTRIES_MAX", 0)
+    monkeypatch.setattr(member_module, "WAITING_BYTES_MAX", 20 * PROPOSAL_OVERHEAD_BYTES)
+    start_delete(cluster, leader)
+    last_index = leader.member.node.last_index
+    puts = [start(leader, "put", pb.PutRequest(key=b"%d" % number)) for number in range(25)]
+    assert leader.member.node.last_index == last_index
+    cluster.run_until(lambda: all(puts))
+    assert [type(results[0].error) for results in puts] == [type(None)] * 20 + [TooManyRequests] * 5
+
+
+def test_a_write_that_has_waited_for_its_whole_timeout_is_never_applied(monkeypatch):
+    cluster = ThreeMembers()
+    leader = cluster.elect()
+    with monkeypatch.context() as patched:
+        patched.setattr(member_module, "UNAPPLIED_ENTRIES_MAX", -1)
+        results = start(leader, "put", pb.PutRequest(key=b"late"))
+        cluster.run_until(lambda: bool(results))
+    cluster.propose(leader, "put", pb.PutRequest(key=b"next"))
+    assert isinstance(results[0].error, CallerDeadline)
+    assert leader.member.state.store.get(b"late") is None
+
+
+def test_a_follower_that_is_far_behind_takes_no_entries_until_it_has_caught_up(monkeypatch):
+    cluster, leader = filled()
+    follower = next(one for one in cluster.processes if one is not leader).member
+    monkeypatch.setattr(member_module, "UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX", 0)
+    start_delete(cluster, leader)
+    cluster.run_until(lambda: follower.state.applier.is_busy)
+    last_index = follower.node.last_index
+    put = start(leader, "put", pb.PutRequest(key=b"k"))
+    cluster.pass_time(0.05)
+    assert follower.node.last_index == last_index
+    cluster.run_until(lambda: put and follower.state.store.get(b"k"))
+
+
+def test_a_backlog_of_small_entries_is_applied_in_steps():
+    """The simulated members fail if one turn touches too many rows."""
+    cluster = ThreeMembers(rows_max=ROWS_MAX)
+    leader, results = cluster.elect(), []
+    for number in range(KEYS):
+        leader.member.propose("put", pb.PutRequest(key=b"%d" % number).SerializeToString(), results.append)
+    cluster.run_until(lambda: len(results) == KEYS)
+    assert [result.revision for result in results] == list(range(2, KEYS + 2))

@@ -1,0 +1,150 @@
+"""A write in steps has the same result as one at once, and nothing of it is seen or stored before its end."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from etcdpy.backend import Backend
+from etcdpy.lease import LeaseNotFound, Lessor
+from etcdpy.mvcc import Store
+from etcdpy.mvcc.watch import WatchHub
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.apply.stepped_write import SteppedWrite
+
+ROWS_MAX = 4
+LEASES = (7, -1)
+# Long keys are stored differently.
+KEYS = [b"%02d" % number + b"x" * 600 * (number % 9 == 0) for number in range(40)]
+
+
+class State:
+    def __init__(self, path, rows_max):
+        self.backend = Backend.open(path, sync=False)
+        self.store = Store(self.backend, segment_keys_max=8, rows_max=rows_max)
+        self.hub = WatchHub(self.store)
+        self.lessor = Lessor(self.backend, 2)
+
+    def begin(self, request):
+        write = SteppedWrite(self.store, self.hub, self.lessor)
+        if isinstance(request, pb.LeaseRevokeRequest):
+            write.revoke(request)
+        elif isinstance(request, pb.TxnRequest):
+            write.txn(request, needs_response=True)
+        else:
+            write.delete_range(request, needs_response=True)
+        return write
+
+    def apply(self, request, between_steps=lambda: None):
+        write = self.begin(request)
+        while (response := write.resume(self.store.rows_max)) is None:
+            if write.needs_flush:
+                self.backend.flush_sync()
+            between_steps()
+        return response.SerializeToString()
+
+    def contents(self):
+        store = self.store
+        counts = [store.counts.count(KEYS[start], KEYS[start + 15]) for start in (0, 11, 24)]
+        return (
+            store.revision,
+            store.range(b"\0", b"\0").kvs,
+            counts,
+            store.hash_kv(),
+            list(store.attached_leases()),
+        )
+
+
+@pytest.fixture
+def open_state(tmp_path):
+    opened = []
+
+    def open_one(name, rows_max):
+        opened.append(State(tmp_path / name, rows_max))
+        return opened[-1]
+
+    yield open_one
+    for state in opened:
+        state.backend.abandon()
+
+
+def puts(keys, lease=0):
+    return [pb.RequestOp(request_put={"key": key, "value": b"v", "lease": lease}) for key in keys]
+
+
+def random_request(rng):
+    start, end = sorted(rng.sample(KEYS, 2))
+    delete = pb.DeleteRangeRequest(key=start, range_end=rng.choice((end, b"\0")), prev_kv=rng.random() < 0.5)
+    read = pb.RequestOp(request_range={"key": b"\0", "range_end": b"\0"})
+    exist = pb.Compare(key=start, range_end=end, result=pb.Compare.GREATER, version=0)
+    write = puts(rng.sample(KEYS, rng.choice((1, 30))), rng.choice((0, *LEASES)))
+    return rng.choice(
+        (
+            delete,
+            pb.LeaseRevokeRequest(ID=rng.choice(LEASES)),
+            pb.TxnRequest(success=[*write, read]),
+            pb.TxnRequest(success=write),
+            pb.TxnRequest(
+                compare=[exist], success=[pb.RequestOp(request_delete_range=delete), read], failure=write
+            ),
+        )
+    )
+
+
+def test_steps_are_invisible_and_have_the_same_result(open_state, seed):
+    rng, stepped, whole = random.Random(seed), open_state("stepped", ROWS_MAX), open_state("whole", 10**6)
+    seen = []
+
+    def look():
+        if rng.random() < 0.2:
+            stepped.backend.flush_sync()
+            seen.append(stepped.contents() == whole.contents())
+
+    for _ in range(60):
+        request = random_request(rng)
+        for state in (stepped, whole):
+            for lease in LEASES:
+                if state.lessor.lookup(lease) is None:
+                    state.lessor.grant(lease, 60)
+        assert stepped.apply(request, look) == whole.apply(request), request
+        assert stepped.contents() == whole.contents()
+        assert stepped.lessor.lease_by_key == whole.lessor.lease_by_key
+        assert stepped.hub.revision == whole.store.revision
+    assert len(seen) > 50
+    assert all(seen)
+
+
+@pytest.mark.parametrize("end", ["close", "abandon"])
+@pytest.mark.parametrize("steps", [3, 8])
+def test_a_stop_between_two_steps_stores_nothing_of_the_entry(open_state, end, steps):
+    state = open_state("db", ROWS_MAX)
+    state.lessor.grant(7, 60)
+    state.apply(pb.TxnRequest(success=puts(KEYS, 7)))
+    state.backend.flush_sync()
+    before = state.contents()
+    write = state.begin(pb.LeaseRevokeRequest(ID=7))
+    for _ in range(steps):
+        assert write.resume(ROWS_MAX) is None
+        state.backend.flush_sync()
+    getattr(state.backend, end)()
+    again = open_state("db", ROWS_MAX)
+    assert again.contents() == before
+    assert again.lessor.lookup(7) is not None
+
+
+def test_deleted_keys_count_as_work(open_state):
+    state = open_state("db", ROWS_MAX)
+    state.apply(pb.TxnRequest(success=puts(KEYS)))
+    everything = pb.DeleteRangeRequest(key=b"\0", range_end=b"\0")
+    state.apply(everything)
+    pauses = []
+    assert state.apply(everything, lambda: pauses.append(1)) == b""
+    assert len(pauses) >= len(KEYS) // ROWS_MAX
+
+
+def test_a_refused_request_leaves_no_open_transaction(open_state):
+    state = open_state("db", ROWS_MAX)
+    with pytest.raises(LeaseNotFound):
+        state.apply(pb.TxnRequest(success=puts(KEYS[:-1]) + puts(KEYS[-1:], 9)))
+    assert (state.store.open_txn, state.store.revision) == (None, 1)
