@@ -53,6 +53,7 @@ METHODS: Final[dict[str, tuple[type, type] | None]] = {
     **dict.fromkeys(("ES256", "ES384", "ES512"), _EC),
     "EdDSA": _ED25519,
 }
+_CURVES: Final = {"ES256": ec.SECP256R1, "ES384": ec.SECP384R1, "ES512": ec.SECP521R1}
 _HASHES: Final = {
     "HS256": HMACAlgorithm.SHA256,
     "HS384": HMACAlgorithm.SHA384,
@@ -94,6 +95,9 @@ class JwtTokens:
         """
         if self._keys.signing is None:
             raise VerifyOnlyKey
+        curve = _CURVES.get(self._method)
+        if curve is not None and not isinstance(self._keys.signing.curve, curve):
+            raise TokenNotSigned  # old releases of PyJWT would sign
         claims = {"exp": int(self._clock() + self._ttl_s), "revision": revision, "username": username}
         if password_id:
             claims[_PASSWORD_ID] = password_id
