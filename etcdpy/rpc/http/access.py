@@ -17,7 +17,6 @@ from urllib.parse import urlsplit
 from etcdpy.cluster.urls import is_loopback
 from etcdpy.http1.responses import error_response
 from etcdpy.rpc.http.gateway import OLD_PREFIX, PREFIX
-from etcdpy.tls.identity import common_name
 
 if TYPE_CHECKING:
     from etcdpy.config.settings import Config
@@ -131,6 +130,8 @@ def _quoted(text: str) -> str:
 
 
 def _has_common_name(request: Request) -> bool:
+    from etcdpy.tls.identity import common_name  # a member without TLS does not load `cryptography`
+
     connection = request.get_extra_info("ssl_object")
     certificate = None if connection is None else connection.getpeercert(binary_form=True)
     return certificate is not None and common_name(certificate) != ""
