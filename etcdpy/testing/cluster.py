@@ -174,7 +174,9 @@ class Cluster:
         assert not member.is_running, f"{member.name} runs already"
         if self._starter is not None:
             arguments = [*self._arguments(member), *self.flags]
-            member.process = self._starter.launch(arguments, _environment(), member.log_path)
+            member.process = self._starter.launch(
+                arguments, _environment(), member.log_path, member.working_directory
+            )
             return
         with member.log_path.open("ab") as log:
             member.process = subprocess.Popen(

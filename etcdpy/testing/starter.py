@@ -106,9 +106,21 @@ class Starter:
             process_group=0,
         )
 
-    def launch(self, arguments: Sequence[str], environment: Mapping[str, str], log: Path) -> StartedProcess:
-        """Start a member with these flags; its standard error is appended to `log`."""
-        pid = self.send(do="launch", arguments=list(arguments), environment=dict(environment), log=str(log))
+    def launch(
+        self,
+        arguments: Sequence[str],
+        environment: Mapping[str, str],
+        log: Path,
+        directory: Path | None = None,
+    ) -> StartedProcess:
+        """Start a member with these flags in `directory`; its standard error is appended to `log`."""
+        pid = self.send(
+            do="launch",
+            arguments=list(arguments),
+            environment=dict(environment),
+            log=str(log),
+            directory=str(directory or os.curdir),
+        )
         return StartedProcess(self, pid)
 
     def adopt(self, directory: Path) -> None:
@@ -220,9 +232,11 @@ class Helper:
             log = os.open(order["log"], os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
             for source, target in ((nothing, 0), (nothing, 1), (log, 2)):
                 os.dup2(source, target)
+            os.chdir(order["directory"])
             os.environ.clear()
             os.environ.update(order["environment"])
             sys.argv = ["etcdpy"]
+            gc.enable()
             code = self._program(order["arguments"])
         except BaseException:
             traceback.print_exc()
