@@ -27,12 +27,13 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 import etcdpy  # noqa: E402
-from etcdpy.compilation import PURE, is_compiled, prefer_sources  # noqa: E402
+from etcdpy.compilation import PURE, prefer_sources  # noqa: E402
 
 if PURE not in os.environ:
     prefer_sources(etcdpy.__path__[0])
 
-from tests.support.client import Client  # noqa: E402 - needs the path above
+from tests.support import groups, speed  # noqa: E402 - needs the path above
+from tests.support.client import Client  # noqa: E402
 from tests.support.programs import Kind, candidate_kind, reference_kind  # noqa: E402
 from tests.support.server import Server, pair  # noqa: E402
 
@@ -40,30 +41,15 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
+def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
+    pluginmanager.register(groups)
+    pluginmanager.register(speed)
     group = parser.getgroup("etcdpy", "tests against real etcd")
     group.addoption("--candidate", default="etcdpy", help="server under test: etcdpy, etcd, or a path")
     group.addoption("--seed", type=int, default=1, help="seed of the differential and the crash test")
     group.addoption("--steps", type=int, default=2_500, help="calls in the differential sequence")
     group.addoption("--rounds", type=int, default=0, help="rounds of the crash test (0: what the test says)")
     group.addoption("--seconds", type=float, default=1800, help="how long tests/attacks/test_long.py attacks")
-
-
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Slow tests run only when asked for by `-m`, not in a plain `pytest`; those that patch code only where
-    it is not compiled.
-    """
-    if not config.getoption("markexpr"):
-        deselect(config, items, "slow")
-    if is_compiled():
-        deselect(config, items, "patches")
-
-
-def deselect(config: pytest.Config, items: list[pytest.Item], marker: str) -> None:
-    marked = [item for item in items if item.get_closest_marker(marker)]
-    if marked:
-        items[:] = [item for item in items if not item.get_closest_marker(marker)]
-        config.hook.pytest_deselected(items=marked)
 
 
 @pytest.fixture(scope="session")

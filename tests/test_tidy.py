@@ -104,7 +104,8 @@ def test_file_is_tidy(path: Path) -> None:
 
 
 def test_exceptions_only_shrink() -> None:
-    found = {f"{path}: {one}" for path in SOURCES for one in complaints(path, (ROOT / path).read_text())}
+    excepted = [path for path in SOURCES if any(entry.startswith(f"{path}: ") for entry in EXCEPTIONS)]
+    found = {f"{path}: {one}" for path in excepted for one in complaints(path, (ROOT / path).read_text())}
     assert found >= EXCEPTIONS, f"no longer needed: {sorted(EXCEPTIONS - found)}"
 
 

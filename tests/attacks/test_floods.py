@@ -15,6 +15,7 @@ from tests.http2 import wire
 from tests.rpc.grpc_wire import MemoryClient, pack_message
 from tests.rpc.listening import WATCH
 from tests.support import tls_records
+from tests.support.groups import sized
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -64,8 +65,9 @@ def flood(under_attack: AttackedServer, data: bytes) -> None:
         run(attack)
 
 
+@pytest.mark.sized
 def test_flood_of_requests(under_attack: AttackedServer) -> None:
-    flood(under_attack, range_requests(100_000))
+    flood(under_attack, range_requests(sized(25_000, 100_000)))
 
 
 def rapid_resets(count: int) -> bytes:
@@ -113,12 +115,15 @@ def test_compressed_messages_with_huge_content(under_attack: AttackedServer) -> 
 
 
 @pytest.mark.parametrize("pause", [b"", wire.window_update(0, 1)], ids=["alone", "between data"])
+@pytest.mark.sized
 def test_flood_of_tls_key_updates(under_attack: AttackedServer, tmp_path: Path, pause: bytes) -> None:
     client, records = tls_records.connect(under_attack.tls_port, tmp_path)
     with client, under_attack.background_client():
         client.settimeout(60)
         client.sendall(records.data(wire.PREFACE_AND_SETTINGS))
-        data = b"".join(records.key_update() + (records.data(pause) if pause else b"") for _ in range(30_000))
+        data = b"".join(
+            records.key_update() + (records.data(pause) if pause else b"") for _ in range(sized(7500, 30_000))
+        )
         try:
             # The invalid last frame makes the server close the connection when it has handled the rest.
             client.sendall(data + records.data(bytes(9)))

@@ -12,6 +12,7 @@ from etcdpy.http1.limits import HttpLimits
 from etcdpy.peer.listener import CONNECTIONS_MAX
 from tests.attacks.harness import run
 from tests.rpc.listening import Peer
+from tests.support.groups import sized
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -138,12 +139,13 @@ def test_unread_responses(under_attack: AttackedServer) -> None:
 
 
 @pytest.mark.parametrize("port", PORTS)
+@pytest.mark.sized
 def test_thousands_of_idle_connections(under_attack: AttackedServer, port: str) -> None:
     """On the peer port new connections replace idle ones, so that members can always connect."""
     with under_attack.background_client():
 
         async def attack() -> None:
-            peers = [await connect(under_attack, port) for _ in range(3000)]
+            peers = [await connect(under_attack, port) for _ in range(sized(1000, 3000))]
             assert (await (await connect(under_attack, port)).http_request(head("GET", GET_PATHS[port])))[
                 0
             ] == 200

@@ -12,6 +12,7 @@ from etcdpy.rpc.services.paged_reads import RESPONSE_BYTES_MAX
 from etcdpy.server.snapshots import SNAPSHOT_FILES_MAX
 from tests.attacks.harness import run
 from tests.support.client import Client
+from tests.support.groups import sized
 
 if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
@@ -36,9 +37,10 @@ async def wait_for_responses(peer: GrpcPeer, calls: int) -> None:
         await peer.read_frame()
 
 
+@pytest.mark.sized
 def test_continuous_hashes(under_attack: AttackedServer) -> None:
     server = under_attack.server
-    under_attack.fill(20_000, 100)
+    under_attack.fill(sized(4000, 20_000), 100)
     with under_attack.background_client(), Client(server.endpoint) as client:
         for _ in range(CALLS):
             client.hash_kv()

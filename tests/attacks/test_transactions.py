@@ -10,6 +10,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.attacks.harness import run
 from tests.attacks.test_readers import wait_for_responses
 from tests.support.client import Client
+from tests.support.groups import sized
 
 if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
@@ -24,9 +25,10 @@ OWN_PUT = pb.RequestOp(request_put=pb.PutRequest(key=b"attacker"))
 
 @pytest.mark.parametrize("compared", ["VERSION", "VALUE"])
 @pytest.mark.parametrize("writes", [False, True])
+@pytest.mark.sized
 def test_compares_over_ranges(under_attack: AttackedServer, compared: str, writes: bool) -> None:
     with Client(under_attack.server.endpoint) as client:
-        under_attack.fill(30_000, 100)
+        under_attack.fill(sized(6000, 30_000), 100)
         txn = pb.TxnRequest()
         for number in range(OPERATIONS_MAX):
             compare = txn.compare.add(key=b"k/%08d" % number, range_end=b"k0", target=compared)
@@ -43,10 +45,11 @@ def test_compares_over_ranges(under_attack: AttackedServer, compared: str, write
                 assert response.succeeded
 
 
+@pytest.mark.sized
 @pytest.mark.parametrize("writes", [False, True])
 @pytest.mark.parametrize("order", ["NONE", "DESCEND"])
 def test_unread_large_ranges(under_attack: AttackedServer, writes: bool, order: str) -> None:
-    keys, value_bytes = 20_000, 5000
+    keys, value_bytes = sized(10_000, 20_000), 5000
     under_attack.fill(keys, value_bytes)
     before = under_attack.memory_bytes
     everything = pb.RangeRequest(key=b"k/", range_end=b"k0", sort_order=order)

@@ -9,6 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from etcdpy.backend import Backend, Bucket
 from etcdpy.backend.long_keys import CHUNK
+from tests.support.groups import examples
 
 # Keys around the places where a long key is cut, full of the bytes that sort first and last.
 _STEMS = [
@@ -156,7 +157,9 @@ class BackendMachine(RuleBasedStateMachine):
 
 
 TestBackend = BackendMachine.TestCase
-TestBackend.settings = settings(derandomize=True, max_examples=60, stateful_step_count=40, deadline=None)
+TestBackend.settings = settings(
+    derandomize=True, max_examples=examples(60), stateful_step_count=40, deadline=None
+)
 
 
 class FloorMachine(RuleBasedStateMachine):
@@ -202,4 +205,6 @@ class FloorMachine(RuleBasedStateMachine):
 
 
 TestFloor = FloorMachine.TestCase
-TestFloor.settings = settings(derandomize=True, max_examples=60, stateful_step_count=30, deadline=None)
+TestFloor.settings = settings(
+    derandomize=True, max_examples=examples(60), stateful_step_count=30, deadline=None
+)

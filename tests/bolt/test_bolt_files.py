@@ -26,6 +26,7 @@ from etcdpy.bolt import (
 )
 from etcdpy.bolt.page import BRANCH, FREELIST, HEADER, LEAF, decode_meta, encode_meta
 from etcdpy.proto.kv_pb2 import KeyValue
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -40,7 +41,7 @@ values = st.binary(max_size=80) | st.integers(0, 20_000).map(bytes)
 contents = st.dictionaries(
     st.binary(min_size=1, max_size=12), st.dictionaries(keys, values, max_size=60), max_size=6
 )
-property_settings = settings(derandomize=True, max_examples=120, deadline=None)
+property_settings = settings(derandomize=True, max_examples=examples(120), deadline=None)
 
 
 def buckets_of(content: Content) -> Buckets:
@@ -232,7 +233,7 @@ def test_garbage_is_refused(garbage: bytes) -> None:
         read_everything(garbage)
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(st.data())
 def test_damaged_page_is_refused_or_harmless(data: st.DataObject) -> None:
     content = {b"key": make_key_values(120, 28), b"lease": make_records(10, 1), b"meta": {b"a": b"b"}}

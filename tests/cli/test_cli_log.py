@@ -22,6 +22,7 @@ from etcdpy.config.settings import Config
 from etcdpy.logs.logger import Level, Logger, open_logger
 from etcdpy.logs.outputs import BadLogSetting, RotatedFile, Rotation
 from etcdpy.server.exception_handler import capture_python_logs
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -144,7 +145,7 @@ def test_console_format_is_that_of_zap() -> None:
     assert caller.startswith("cli/test_cli_log.py:")
 
 
-@settings(derandomize=True, deadline=None, max_examples=200)
+@settings(derandomize=True, deadline=None, max_examples=examples(200))
 @given(
     st.text(),
     st.dictionaries(st.text(min_size=1).filter(lambda key: key != "message"), st.binary() | st.text()),

@@ -208,6 +208,7 @@ def compare(
 
 
 @pytest.mark.parametrize("arguments", REFUSED_FLAGS, ids=" ".join)
+@pytest.mark.external
 def test_flags_are_refused_like_etcd(
     arguments: list[str], tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -215,6 +216,7 @@ def test_flags_are_refused_like_etcd(
 
 
 @pytest.mark.parametrize("variables", REFUSED_VARIABLES, ids=str)
+@pytest.mark.external
 def test_variables_are_refused_like_etcd(
     variables: dict[str, str],
     tmp_path: Path,
@@ -227,6 +229,7 @@ def test_variables_are_refused_like_etcd(
 
 
 @pytest.mark.parametrize("value", ["a", ""])
+@pytest.mark.external
 def test_shadowed_variable_is_fatal_like_etcd(
     value: str, tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -241,11 +244,13 @@ def test_shadowed_variable_is_fatal_like_etcd(
 
 
 @pytest.mark.parametrize("text", REFUSED_FILES)
+@pytest.mark.external
 def test_files_are_refused_like_etcd(text: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "c.yml").write_text(text + "\n")
     compare(["--config-file=c.yml"], tmp_path, {}, capfd)
 
 
+@pytest.mark.external
 def test_every_flag_of_etcd_is_known() -> None:
     done = subprocess.run(
         [reference_program("etcd"), "--help"], capture_output=True, text=True, timeout=30, check=False

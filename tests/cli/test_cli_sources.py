@@ -21,6 +21,7 @@ from etcdpy.config.sources import (
 )
 from etcdpy.config.value_types import ConfigError
 from etcdpy.logs.logger import Level
+from tests.support.groups import examples
 
 
 def load_arguments(*arguments: str, **environment: str) -> Config:
@@ -321,7 +322,7 @@ def test_every_flag_has_its_own_variable() -> None:
     assert FLAGS["listen-client-urls"].variable == "ETCD_LISTEN_CLIENT_URLS"
 
 
-@settings(derandomize=True, deadline=None, max_examples=200)
+@settings(derandomize=True, deadline=None, max_examples=examples(200))
 @given(
     st.lists(
         st.tuples(st.sampled_from(all_names()), st.text(max_size=8)).map(

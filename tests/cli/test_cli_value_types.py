@@ -17,6 +17,7 @@ from etcdpy.config.value_types import (
     WrongType,
 )
 from etcdpy.logs.logger import duration_text
+from tests.support.groups import examples
 
 
 @pytest.mark.parametrize(
@@ -62,7 +63,7 @@ def test_durations_are_formatted_like_in_go(seconds: float, text: str) -> None:
     assert duration_text(seconds) == text
 
 
-@settings(derandomize=True, deadline=None, max_examples=200)
+@settings(derandomize=True, deadline=None, max_examples=examples(200))
 @given(st.integers(min_value=-(10**15), max_value=10**15))
 def test_formatted_durations_are_parsed(nanoseconds: int) -> None:
     assert DURATION.parse(duration_text(nanoseconds / 1e9)) == pytest.approx(nanoseconds / 1e9, abs=1e-9)

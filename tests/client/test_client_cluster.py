@@ -79,6 +79,7 @@ def test_defragment_shrinks_the_database(client: Client) -> None:
     assert client.status().db_size < 2_000_000
 
 
+@pytest.mark.external
 def test_etcdutl_restores_the_snapshot(client: Client, tmp_path: Path) -> None:
     client.put("k", "v")
     pieces = b"".join(client.snapshot())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
@@ -10,6 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.client import Client
+from tests.support.groups import installed_program
 from tests.support.pki import Authority
 from tests.support.programs import reference_kind
 from tests.support.quorum import MixedCluster
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.external]
 
 
 @pytest.fixture(scope="module")
@@ -53,9 +53,7 @@ def check_cluster(cluster: MixedCluster) -> None:
 
 def curl(url: str, *arguments: str) -> int:
     """Request a URL with curl and return the exit status."""
-    if shutil.which("curl") is None:
-        pytest.skip("curl is not installed")
-    command = ["curl", "-s", "-o", "/dev/null", "--max-time", "10", *arguments, url]
+    command = [installed_program("curl"), "-s", "-o", "/dev/null", "--max-time", "10", *arguments, url]
     return subprocess.run(command, check=False, timeout=30).returncode
 
 

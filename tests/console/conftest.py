@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.support.groups import installed_program
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
@@ -27,9 +29,7 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
     playwright = pytest.importorskip(
         "playwright.sync_api", reason="see tests/console/requirements.txt", exc_type=ImportError
     )
-    program = shutil.which("chromium")
-    if program is None:
-        pytest.skip("Chromium is not installed")
+    program = installed_program("chromium")
     playwright.expect.set_options(timeout=1000 * STEP_SECONDS_MAX)
     with playwright.sync_playwright() as driver:
         environment = {**os.environ, **ignore_interfaces(tmp_path_factory.mktemp("preload"))}

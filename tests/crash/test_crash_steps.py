@@ -8,12 +8,15 @@ test stops at a sample of the steps, the slow one at each.
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from tests.support.groups import installed_program
+
+pytestmark = pytest.mark.external
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
@@ -23,9 +26,7 @@ SECONDS_MAX = 600
 
 @pytest.fixture(scope="module")
 def library(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    compiler = shutil.which("cc") or shutil.which("gcc")
-    if compiler is None:
-        pytest.skip("no C compiler")
+    compiler = installed_program("cc")
     built = tmp_path_factory.mktemp("library") / "stop_at.so"
     source = HERE / "stop_at.c"
     subprocess.run([compiler, "-shared", "-fPIC", "-O1", "-o", built, source, "-ldl"], check=True)

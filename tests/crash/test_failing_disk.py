@@ -64,6 +64,7 @@ def test_a_damaged_database_stops_the_member(tmp_path: Path) -> None:
         assert "add it again with an empty data directory" in first["error"]
 
 
+@pytest.mark.external
 def test_a_full_disk_stops_the_member(tmp_path: Path) -> None:
     with on_small_disk(tmp_path, "90m") as server:
         with Client(server.endpoint) as client, suppress(grpc.RpcError):
@@ -76,6 +77,7 @@ def test_a_full_disk_stops_the_member(tmp_path: Path) -> None:
         assert [line["msg"] for line in others] == ENDING
 
 
+@pytest.mark.external
 def test_a_defragmentation_without_space_fails_alone(tmp_path: Path) -> None:
     with on_small_disk(tmp_path, "100m") as server, Client(server.endpoint) as client:
         for number in range(22):

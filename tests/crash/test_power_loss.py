@@ -22,11 +22,14 @@ import lmdb
 import pytest
 
 from etcdpy.backend import Backend, BackendError
+from tests.support.groups import installed_program
 
 from .flushing import FLUSHES, MAP_BYTES, content_of, contents
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+
+pytestmark = pytest.mark.external
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
@@ -55,9 +58,7 @@ class Recording:
 
 @pytest.fixture(scope="module")
 def recording(tmp_path_factory: pytest.TempPathFactory) -> Recording:
-    compiler = shutil.which("cc") or shutil.which("gcc")
-    if compiler is None:
-        pytest.skip("no C compiler")
+    compiler = installed_program("cc")
     place = tmp_path_factory.mktemp("recording")
     library, record = place / "record_writes.so", place / "record"
     source = HERE / "record_writes.c"

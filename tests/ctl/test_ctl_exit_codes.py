@@ -88,6 +88,7 @@ def test_exit_code_of_etcdpyctl(server: Server, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", UTL)
+@pytest.mark.external
 def test_exit_code_of_etcdpyutl(tmp_path: Path, name: str) -> None:
     code, arguments = UTL[name]
     assert exit_codes(("etcdutl", "utl"), arguments) == [code, code]

@@ -50,6 +50,7 @@ def test_version_does_not_import_large_modules() -> None:
 
 
 @pytest.mark.parametrize("root", [ctl.ROOT, utl.ROOT], ids=lambda root: root.name)
+@pytest.mark.external
 def test_bash_completes_commands_and_flags(root: Command, tmp_path: Path) -> None:
     script = tmp_path / "completion.bash"
     script.write_text(completion_script(root, "bash"))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 from typing import TYPE_CHECKING
 
@@ -12,9 +11,10 @@ import pytest
 import yaml
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.testing.cluster import Cluster
 from tests.deploy.manifests import DEPLOY
 from tests.support.client import Client
+from tests.support.forking import ForkingCluster
+from tests.support.groups import installed_program
 from tests.support.programs import etcdpy_command
 from tests.support.scrape import scrape
 from tests.support.waiting import eventually
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 
 PROMETHEUS = DEPLOY / "prometheus"
 METRIC = re.compile(r"\b(?:etcd|etcdpy|grpc_server|process)_\w+")
-
-needs_promtool = pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed")
 
 
 def alert_queries() -> list[str]:
@@ -40,18 +38,22 @@ def dashboard_queries() -> list[str]:
 
 def promtool(*arguments: str | Path) -> None:
     done = subprocess.run(
-        ["promtool", *arguments], cwd=PROMETHEUS, capture_output=True, text=True, check=False
+        [installed_program("promtool"), *arguments],
+        cwd=PROMETHEUS,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@needs_promtool
+@pytest.mark.external
 def test_alerts_fire_as_described() -> None:
     promtool("check", "config", "prometheus.yml")
     promtool("test", "rules", "alerts_test.yml")
 
 
-@needs_promtool
+@pytest.mark.external
 def test_dashboard_has_valid_queries(tmp_path: Path) -> None:
     queries = [query.replace("$__rate_interval", "5m") for query in dashboard_queries()]
     rules = [{"record": f"query:{number}", "expr": query} for number, query in enumerate(queries)]
@@ -64,7 +66,7 @@ def test_dashboard_has_valid_queries(tmp_path: Path) -> None:
 def test_members_export_all_used_metrics(tmp_path: Path) -> None:
     used = set(METRIC.findall("\n".join([*alert_queries(), *dashboard_queries()])))
     assert len(used) > 20
-    with Cluster(tmp_path, command=etcdpy_command()) as cluster:
+    with ForkingCluster(tmp_path, command=etcdpy_command()) as cluster:
         leader = cluster.leader()
         with Client(leader.endpoint) as client:
             client.put(b"greeting", b"hello")

@@ -11,6 +11,8 @@ from tests.deploy.manifests import MANIFESTS, objects
 from tests.support.go_tests import run_go_test
 from tests.support.programs import built_kubernetes_tests
 
+pytestmark = pytest.mark.external
+
 
 @pytest.mark.timeout(1500)  # includes the first build of the Go program
 def test_kubernetes_decodes_the_manifests_strictly() -> None:

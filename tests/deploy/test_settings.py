@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 import subprocess
 from typing import TYPE_CHECKING
 
@@ -12,6 +11,7 @@ import pytest
 from etcdpy.config.sources import load
 from etcdpy.config.validation import check
 from tests.deploy.manifests import DEPLOY, environment, stateful_set, static_pod
+from tests.support.groups import installed_program
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -49,8 +49,9 @@ def test_systemd_unit_has_valid_variables() -> None:
     assert str(valid_config([], variables).data_dir) == "%S/etcdpy"
 
 
-@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
+@pytest.mark.external
 def test_systemd_accepts_the_unit() -> None:
-    done = subprocess.run(["systemd-analyze", "verify", UNIT], capture_output=True, text=True, check=False)
+    program = installed_program("systemd-analyze")
+    done = subprocess.run([program, "verify", UNIT], capture_output=True, text=True, check=False)
     complaints = [line for line in done.stderr.splitlines() if "is not executable" not in line]
     assert complaints == []

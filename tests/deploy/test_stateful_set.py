@@ -16,6 +16,7 @@ import pytest
 
 from etcdpy.client import Client, Tls
 from tests.deploy.manifests import DEPLOY, environment, objects, probe_port, stateful_set
+from tests.support.groups import needs
 from tests.support.pki import Authority
 from tests.support.programs import clean_environment
 from tests.support.scrape import Page, fetch
@@ -35,7 +36,7 @@ def can_mount() -> bool:
     return done.returncode == 0
 
 
-pytestmark = [pytest.mark.cluster, pytest.mark.skipif(not can_mount(), reason="needs root and unshare")]
+pytestmark = [pytest.mark.cluster, needs(lambda: "" if can_mount() else "needs root and unshare")]
 PODS = 4
 ETCDPYUTL = Path(sys.executable).parent / "etcdpyutl"
 CONTAINER = stateful_set()["template"]["spec"]["containers"][0]

@@ -107,6 +107,7 @@ def test_cors_headers_of_streams(
 
 @pytest.mark.parametrize(("method", "path", "body"), V2_STREAMS)
 @pytest.mark.parametrize("origin", [ORIGIN, OTHER_ORIGIN])
+@pytest.mark.external
 def test_cors_headers_of_v2_waits(
     v2_servers: Servers, method: str, path: str, body: str | None, origin: str
 ) -> None:

@@ -136,6 +136,7 @@ def level_request(method: str, body: bytes) -> bytes:
     return health(HOST, b"Content-Length: %d" % len(body), line=line) + body
 
 
+@pytest.mark.external
 def test_log_level_is_changed_as_in_3_4(candidate: Kind, tmp_path: Path) -> None:
     older = system_etcd_kind()
     if older is None:

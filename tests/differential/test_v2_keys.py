@@ -182,6 +182,7 @@ def test_random_requests(pair: ServerPair, seed: int) -> None:
     run_random_requests(pair, seed)
 
 
+@pytest.mark.external
 def test_random_requests_compared_with_3_4(tmp_path: Path, candidate: Kind) -> None:
     older = system_etcd_kind()
     if older is None:

@@ -10,6 +10,7 @@ import pytest
 
 from etcdpy.client import Client, prefix
 from tests.docker.engine import ROOT, SLIM, docker, missing_requirement, running_engine
+from tests.support.groups import needs
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -25,7 +26,7 @@ ENDPOINTS = ("127.0.0.1:2379", "127.0.0.1:22379", "127.0.0.1:32379")
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.timeout(1200),  # includes making the images
-    pytest.mark.skipif(bool(missing_requirement()), reason=missing_requirement()),
+    needs(missing_requirement),
 ]
 
 

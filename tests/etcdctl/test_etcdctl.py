@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.external]
 
 FORMATS = ("simple", "fields", "json", "protobuf")
 SORTS = ("CREATE", "KEY", "MODIFY", "VALUE", "VERSION")

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import ctypes
 import ctypes.util
+import functools
 from typing import Any
 
 Pairs = list[tuple[str, str]]
 
-_NAME = ctypes.util.find_library("nghttp2")
 _INFLATE_EMIT = 0x02
 _INFLATE_FINAL = 0x01
 
@@ -26,12 +26,17 @@ class _Pair(ctypes.Structure):
     )
 
 
+@functools.cache
+def _find_library() -> str | None:
+    return ctypes.util.find_library("nghttp2")
+
+
 def is_available() -> bool:
-    return _NAME is not None
+    return _find_library() is not None
 
 
 def _library() -> Any:
-    library = ctypes.CDLL(_NAME)
+    library = ctypes.CDLL(_find_library())
     for name in ("nghttp2_hd_deflate_hd", "nghttp2_hd_inflate_hd2", "nghttp2_hd_deflate_bound"):
         getattr(library, name).restype = ctypes.c_ssize_t
     return library

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
@@ -13,20 +12,20 @@ import pytest
 
 from etcdpy.http2 import Limits
 from tests.http2.shell import PIECE, Server
+from tests.support.groups import installed_program
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 
 def run(program: str, *arguments: str, timeout: float = 60.0) -> subprocess.CompletedProcess[str]:
-    path = shutil.which(program)
-    if path is None:
-        pytest.skip(f"{program} is not installed")
+    path = installed_program(program)
     done = subprocess.run([path, *arguments], capture_output=True, text=True, timeout=timeout, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done
 
 
+@pytest.mark.external
 def test_h2load_gets_all_responses_on_many_streams() -> None:
     with Server() as server:
         done = run(
@@ -37,6 +36,7 @@ def test_h2load_gets_all_responses_on_many_streams() -> None:
         assert server.faults == []
 
 
+@pytest.mark.external
 def test_h2load_gets_all_responses_with_small_windows(tmp_path: Path) -> None:
     data = tmp_path / "data"
     data.write_bytes(PIECE[:100_000])
@@ -64,6 +64,7 @@ def test_h2load_gets_all_responses_with_small_windows(tmp_path: Path) -> None:
         assert server.faults == []
 
 
+@pytest.mark.external
 def test_nghttp_reports_no_error_with_large_responses() -> None:
     with Server() as server:
         urls = [f"http://127.0.0.1:{server.port}/bytes/{size}" for size in (0, 1, 16_384, 16_385, 3_000_000)]
@@ -76,12 +77,11 @@ def test_nghttp_reports_no_error_with_large_responses() -> None:
         assert server.faults == []
 
 
+@pytest.mark.external
 def test_curl_receives_a_hundred_megabytes() -> None:
     size = 100_000_000
     with Server() as server:
-        path = shutil.which("curl")
-        if path is None:
-            pytest.skip("curl is not installed")
+        path = installed_program("curl")
         url = f"http://127.0.0.1:{server.port}/bytes/{size}"
         done = subprocess.run(
             [path, "-sS", "--http2-prior-knowledge", url], capture_output=True, timeout=60, check=True
@@ -91,6 +91,7 @@ def test_curl_receives_a_hundred_megabytes() -> None:
         assert server.faults == []
 
 
+@pytest.mark.external
 def test_curl_sends_ten_megabytes(tmp_path: Path) -> None:
     data = tmp_path / "data"
     data.write_bytes(PIECE * 40)
@@ -121,6 +122,7 @@ def test_concurrent_calls_of_grpcio_succeed() -> None:
         assert server.faults == []
 
 
+@pytest.mark.external
 def test_etcdctl_can_make_calls() -> None:
     with Server() as server:
         for _ in range(3):

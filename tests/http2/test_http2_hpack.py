@@ -213,6 +213,7 @@ def test_own_blocks_are_decoded_by_python_hpack(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.external
 def test_own_blocks_are_decoded_by_nghttp2(seed: int) -> None:
     if not nghttp2.is_available():
         pytest.skip("libnghttp2 is not installed")

@@ -14,9 +14,10 @@ from etcdpy.http2.hpack import Decoder, Encoder
 from tests.http2 import wire
 from tests.http2.fuzz_engine import run_and_check
 from tests.http2.wire import Client, body, cut_frames, frame, request, reset, window_update
+from tests.support.groups import examples
 
 CORPUS = sorted(Path(__file__).parent.joinpath("corpus").iterdir())
-PROFILE = settings(derandomize=True, max_examples=200, deadline=None)
+PROFILE = settings(derandomize=True, max_examples=examples(200), deadline=None)
 
 VALUE = st.text(st.characters(min_codepoint=33, max_codepoint=126), max_size=40)
 NAME = st.sampled_from(["a", "token", "grpc-timeout", "x-trace", "content-type"])

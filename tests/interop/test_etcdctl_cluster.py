@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.external]
 
 SECONDS_MAX = 30.0
 QUOTA_BYTES = 32 * 1024 * 1024

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.cluster import ClusterMember
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.external]
 
 IN_PROGRESS = "Error: etcdserver: cluster has a downgrade job in progress"
 BAD_TARGET = "Error: etcdserver: invalid downgrade target version"

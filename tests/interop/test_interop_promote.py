@@ -71,6 +71,7 @@ def is_promoted(outcome: object) -> bool:
     return isinstance(outcome, pb.MemberPromoteResponse)
 
 
+@pytest.mark.external
 def test_token_is_forwarded_to_the_leader(candidate: Kind, tmp_path: Path) -> None:
     """etcd 3.7 does the same."""
     with cluster_with_learner(tmp_path, [candidate] * 2, candidate) as (cluster, identity, root, ann):
@@ -101,6 +102,7 @@ def test_promotion_without_a_token_is_refused(reference: Kind, candidate: Kind, 
 
 
 @pytest.mark.slow
+@pytest.mark.external
 def test_leader_of_3_5_1_refuses_forwarded_promotions(candidate: Kind, tmp_path: Path) -> None:
     """It ignores the token of forwarded calls, so the calls time out at followers of both kinds."""
     kinds = [old_kind(), old_kind(), candidate]

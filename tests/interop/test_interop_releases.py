@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from etcdpy.testing.cluster import ClusterMember
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.external]
 
 
 def test_member_restarts_with_entries_of_a_newer_leader(candidate: Kind, tmp_path: Path) -> None:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.interop_clients.endpoints import SESSIONS, run_python_session, run_session
+from tests.support.groups import check_marker
 from tests.support.npm import install_package
 
 if TYPE_CHECKING:
@@ -19,6 +20,7 @@ NPM_PACKAGE = "etcd3@1.1.2"
 
 
 def skip_without(package: str) -> None:
+    check_marker(package)
     if importlib.util.find_spec(package) is None:
         pytest.skip(f"{package} is not installed: see tests/interop*/requirements.txt")
 
@@ -38,6 +40,7 @@ def test_grpcio(endpoint: Endpoint) -> None:
     ]
 
 
+@pytest.mark.external
 def test_aetcd(endpoint: Endpoint) -> None:
     skip_without("aetcd")
     assert run_python_session(endpoint, "aetcd_session.py") == [
@@ -49,6 +52,7 @@ def test_aetcd(endpoint: Endpoint) -> None:
     ]
 
 
+@pytest.mark.external
 def test_etcetra(endpoint: Endpoint) -> None:
     skip_without("etcetra")
     assert run_python_session(endpoint, "etcetra_session.py") == [
@@ -59,6 +63,7 @@ def test_etcetra(endpoint: Endpoint) -> None:
     ]
 
 
+@pytest.mark.external
 def test_etcd3gw(endpoint: Endpoint) -> None:
     skip_without("etcd3gw")
     assert run_python_session(endpoint, "etcd3gw_session.py") == [
@@ -76,6 +81,7 @@ def node_modules(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return install_package(NPM_PACKAGE, tmp_path_factory.mktemp("node"))
 
 
+@pytest.mark.external
 def test_etcd3_for_node(endpoint: Endpoint, node_modules: Path) -> None:
     command = ["node", str(SESSIONS / "etcd3_session.js")]
     assert run_session(endpoint, command, NODE_PATH=str(node_modules)) == [

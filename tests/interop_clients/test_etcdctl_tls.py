@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
     from tests.interop_clients.endpoints import Endpoint
 
+pytestmark = pytest.mark.external
+
 SECONDS_MAX = 30.0
 VERSIONS = ("3.5", "3.4")
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 from typing import TYPE_CHECKING
 
 import pytest
 
 from tests.rpc.grpc_wire import pack_message
+from tests.support.groups import installed_program
 from tests.support.programs import clean_environment
 
 if TYPE_CHECKING:
@@ -18,17 +18,16 @@ if TYPE_CHECKING:
 
     from tests.interop_clients.endpoints import Endpoint
 
+pytestmark = pytest.mark.external
+
 SECONDS_MAX = 60.0
 RANGE = "/etcdserverpb.KV/Range"
 GRPC_HEADERS = ["-H", "content-type: application/grpc", "-H", "te: trailers"]
 
 
 def run(*command: str) -> str:
-    program = shutil.which(command[0])
-    if program is None:
-        pytest.skip(f"{command[0]} is not on this machine (Debian: nghttp2-client, curl)")
     done = subprocess.run(
-        [program, *command[1:]],
+        [installed_program(command[0]), *command[1:]],
         capture_output=True,
         text=True,
         timeout=SECONDS_MAX,

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from etcdpy.testing.cluster import ClusterMember
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.external
+
 GO_TEST = "TestCustomResources"
 FIRST_OBJECT = b"/custom-resources/mygroup.example.com/noxus/object-0000"
 WRITES_BETWEEN_KILLS = 300

@@ -32,6 +32,7 @@ PROGRESS = "--watch-progress-notify-interval=1s"
 GO_TESTS = re.findall(r"^func (Test\w+)", (KUBERNETES_MODULE / "storage_test.go").read_text(), re.MULTILINE)
 
 pytestmark = [
+    pytest.mark.external,
     pytest.mark.cluster,
     pytest.mark.timeout(1500),  # includes the first build of the Go program
 ]

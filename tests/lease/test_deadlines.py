@@ -6,6 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.lease.deadlines import REBUILD_ENTRIES_MIN, Deadlines
+from tests.support.groups import examples
 
 ids = st.integers(1, 6)
 steps = st.one_of(
@@ -15,7 +16,7 @@ steps = st.one_of(
 )
 
 
-@settings(derandomize=True, deadline=None, max_examples=200)
+@settings(derandomize=True, deadline=None, max_examples=examples(200))
 @given(st.lists(steps, max_size=200))
 def test_queue_gives_the_same_results_as_a_dictionary(history: list[tuple[str, int, int]]) -> None:
     deadlines = Deadlines()

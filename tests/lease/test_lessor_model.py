@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import TYPE_CHECKING, Any
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import (
@@ -17,6 +18,7 @@ from hypothesis.stateful import (
 )
 
 from etcdpy.lease import LeaseExists, LeaseExpired, LeaseNotFound, Lessor, NotPrimary
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -182,6 +184,7 @@ class LessorMachine(RuleBasedStateMachine):
             assert [self.lessor.lease_by_key.get(key, 0)] == (owners or [0])
 
 
+@pytest.mark.sized
 def test_leases_against_the_model(backend_type: Any) -> None:
     machine = type("Machine", (LessorMachine,), {"make_backend": staticmethod(backend_type)})
     run_state_machine_as_test(  # type: ignore[no-untyped-call]  # hypothesis leaves it untyped
@@ -189,7 +192,7 @@ def test_leases_against_the_model(backend_type: Any) -> None:
         settings=settings(
             derandomize=True,
             deadline=None,
-            max_examples=150,
+            max_examples=examples(150),
             stateful_step_count=60,
             suppress_health_check=list(HealthCheck),
         ),

@@ -28,6 +28,7 @@ from etcdpy.cluster.urls import BadUrl
 from etcdpy.cluster.v2_format import ClusterState, dump_store, load_store
 from etcdpy.cluster.version import BadVersion, Version
 from etcdpy.raft.messages import ConfChange, ConfChangeType
+from tests.support.groups import examples
 from tests.support.memory_buckets import MemoryBuckets
 
 if TYPE_CHECKING:
@@ -313,5 +314,5 @@ class RandomChanges(RuleBasedStateMachine):
 
 TestRandomChanges = RandomChanges.TestCase
 TestRandomChanges.settings = settings(
-    derandomize=True, deadline=None, max_examples=60, stateful_step_count=25
+    derandomize=True, deadline=None, max_examples=examples(60), stateful_step_count=25
 )

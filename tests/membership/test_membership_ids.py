@@ -26,8 +26,9 @@ from etcdpy.cluster.version import (
     is_too_old,
     minimum_version,
 )
+from tests.support.groups import examples
 
-some = settings(derandomize=True, deadline=None, max_examples=200)
+some = settings(derandomize=True, deadline=None, max_examples=examples(200))
 
 
 @pytest.mark.parametrize(

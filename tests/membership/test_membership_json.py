@@ -30,8 +30,9 @@ from etcdpy.cluster.v2_format import (
     load_store,
 )
 from etcdpy.cluster.version import Version
+from tests.support.groups import examples
 
-some = settings(derandomize=True, deadline=None, max_examples=200)
+some = settings(derandomize=True, deadline=None, max_examples=examples(200))
 ids = st.integers(min_value=1, max_value=2**64 - 1)
 texts = st.text(st.characters(exclude_categories=["Cs"]), max_size=8)
 lists = st.lists(texts, max_size=3).map(tuple)

@@ -13,6 +13,7 @@ from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 
 from etcdpy.mvcc import Compacted, FutureRevision
 from tests.mvcc.conftest import Disk
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from etcdpy.mvcc.paged_range import PagedRange
@@ -100,7 +101,9 @@ class PagedRangeMachine(RuleBasedStateMachine):
 
 
 TestPagedRange = PagedRangeMachine.TestCase
-TestPagedRange.settings = settings(derandomize=True, max_examples=60, stateful_step_count=60, deadline=None)
+TestPagedRange.settings = settings(
+    derandomize=True, max_examples=examples(60), stateful_step_count=60, deadline=None
+)
 
 
 def test_page_without_live_keys_gives_an_empty_chunk(disk: Disk) -> None:

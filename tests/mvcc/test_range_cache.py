@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from etcdpy.mvcc.range_cache import CACHE_BYTES_MAX, CACHED_MAX, KEY_BYTES_MAX, SEEN_MAX, RangeCache
 from tests.mvcc.conftest import Disk
+from tests.support.groups import examples
 
 KEYS = st.sampled_from([b"a", b"a\0", b"b", b"c", b"\xff"])
 ENDS = st.sampled_from([b"", b"\0", b"a", b"a\0", b"b", b"c", b"d"])
@@ -46,7 +47,7 @@ def test_second_response_is_cached_until_a_key_in_its_range_changes() -> None:
     assert cache.get(name) == "third"
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 @given(STEPS)
 def test_cached_response_equals_a_read(steps: list[tuple]) -> None:
     with tempfile.TemporaryDirectory() as directory:

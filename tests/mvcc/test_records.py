@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from etcdpy.mvcc.records import encode_deleted, encode_key_value, key_of
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.wire.protobuf import encode_varint
+from tests.support.groups import examples
 
 INT64 = st.integers(-(1 << 63), (1 << 63) - 1)
 POSITIVE = st.integers(1, (1 << 63) - 1)
@@ -18,7 +19,7 @@ EDGES = [
 ]
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(st.binary(min_size=1, max_size=300), POSITIVE, POSITIVE, POSITIVE, st.binary(max_size=300), INT64)
 def test_key_value_is_encoded_as_by_protobuf(
     key: bytes, create_revision: int, mod_revision: int, version: int, value: bytes, lease: int

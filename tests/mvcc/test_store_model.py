@@ -18,6 +18,7 @@ from etcdpy.backend import Backend, Bucket
 from etcdpy.mvcc import Compacted, FutureRevision, KeyMeta, Store
 from etcdpy.mvcc.record_import import import_records
 from etcdpy.proto.kv_pb2 import KeyValue
+from tests.support.groups import examples
 from tests.support.store_rows import comparable
 
 LONG = b"k" * 480
@@ -382,4 +383,6 @@ class StoreMachine(RuleBasedStateMachine):
 
 
 TestStore = StoreMachine.TestCase
-TestStore.settings = settings(derandomize=True, max_examples=80, stateful_step_count=40, deadline=None)
+TestStore.settings = settings(
+    derandomize=True, max_examples=examples(80), stateful_step_count=40, deadline=None
+)

@@ -6,6 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.mvcc.interval_tree import IntervalTree
+from tests.support.groups import examples
 
 keys = st.binary(max_size=2).map(lambda key: bytes(byte % 4 * 85 for byte in key))
 intervals = st.tuples(keys, keys.map(lambda end: end or b"\0"))
@@ -16,7 +17,7 @@ def contains(interval: tuple[bytes, bytes], key: bytes) -> bool:
     return start <= key and (end == b"\0" or key < end)
 
 
-@settings(derandomize=True, deadline=None, max_examples=200)
+@settings(derandomize=True, deadline=None, max_examples=examples(200))
 @given(st.lists(st.tuples(st.booleans(), intervals), max_size=60), st.lists(keys, max_size=10))
 def test_tree_gives_the_same_results_as_a_list(
     steps: list[tuple[bool, tuple[bytes, bytes]]], probes: list[bytes]

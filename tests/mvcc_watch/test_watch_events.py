@@ -10,13 +10,14 @@ from etcdpy.mvcc import EventType
 from etcdpy.mvcc.watch_events import EncodedEvents, EventEncoder, encode_event
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
+from tests.support.groups import examples
 
 values = st.binary(max_size=3) | st.sampled_from(
     [bytes(100), bytes(127), bytes(128), bytes(16_400), bytes(2_100_000)]
 )
 
 
-@settings(derandomize=True, deadline=None, max_examples=100)
+@settings(derandomize=True, deadline=None, max_examples=examples(100))
 @given(values, st.none() | values, st.sampled_from(EventType), st.integers(2, 2**62))
 def test_event_is_encoded_as_by_protobuf(
     value: bytes, previous: bytes | None, kind: EventType, revision: int

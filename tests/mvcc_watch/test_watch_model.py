@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
@@ -11,11 +12,11 @@ from hypothesis.stateful import Bundle, RuleBasedStateMachine, invariant, rule, 
 from etcdpy.mvcc import watch
 from etcdpy.mvcc.watch import Watcher, WatchHub, WatchState
 from etcdpy.proto.kv_pb2 import Event, KeyValue
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    import pytest
 
 KEYS = [b"\0", b"a", b"aa", b"ab", b"b", b"\xff", b"\xff\xff"]
 keys = st.sampled_from(KEYS)
@@ -178,6 +179,7 @@ class WatchMachine(RuleBasedStateMachine):
             assert original.mod_revision - 1 < self.store.compact_revision
 
 
+@pytest.mark.sized
 def test_watchers_against_the_model(store_type: Any, sink_type: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watch, "CATCH_UP_REVISIONS_MAX", 3)
     machine = type(
@@ -190,7 +192,7 @@ def test_watchers_against_the_model(store_type: Any, sink_type: Any, monkeypatch
         settings=settings(
             derandomize=True,
             deadline=None,
-            max_examples=150,
+            max_examples=examples(150),
             stateful_step_count=60,
             suppress_health_check=list(HealthCheck),
         ),

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from etcdpy.backend import Backend, Bucket
 from etcdpy.mvcc import Store, WatchHub
 from etcdpy.mvcc.records import encode_revision
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -50,7 +51,7 @@ def received(sink: Any, watch_id: int) -> list[Event]:
 @settings(
     derandomize=True,
     deadline=None,
-    max_examples=60,
+    max_examples=examples(60),
     suppress_health_check=[HealthCheck.function_scoped_fixture],
 )
 @given(history=revisions, cut=st.integers(0, 12))

@@ -247,6 +247,7 @@ def test_only_failed_tests_show_the_server_log(pytester: pytest.Pytester) -> Non
 
 @pytest.mark.cluster
 @pytest.mark.usefixtures("scratch")
+@pytest.mark.external
 def test_fixtures_can_run_etcd(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

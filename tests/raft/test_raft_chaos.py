@@ -7,11 +7,15 @@ import random
 import pytest
 
 from tests.raft.chaos import Chaos
+from tests.support.groups import sized
+
+pytestmark = pytest.mark.sized
 
 STEPS = 2000
+SEEDS = range(sized(12, 30))
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("size", [1, 3, 5])
 def test_raft_is_safe_under_faults(size: int, seed: int) -> None:
     source = random.Random(1000 * size + seed)
@@ -31,7 +35,7 @@ def test_raft_is_safe_under_faults(size: int, seed: int) -> None:
     assert len(chaos.committed) > 5
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_raft_is_safe_while_the_configuration_changes(seed: int) -> None:
     chaos = Chaos(
         random.Random(seed), 3, reconfigure=True, pre_vote=seed % 3 != 0, check_quorum=seed % 4 != 0

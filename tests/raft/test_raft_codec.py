@@ -25,11 +25,12 @@ from etcdpy.raft.messages import (
     MessageType,
     Snapshot,
 )
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-thorough = settings(derandomize=True, max_examples=200, deadline=None)
+thorough = settings(derandomize=True, max_examples=examples(200), deadline=None)
 
 U64 = st.integers(0, 2**64 - 1)
 COUNT = st.one_of(st.integers(0, 300), st.integers(0, codec.NUMBER_MAX - 1))

@@ -17,6 +17,7 @@ from etcdpy.raft.messages import (
 )
 from etcdpy.raft.raw_node import RawNode
 from tests.raft.network import member_with
+from tests.support.groups import examples
 
 _KINDS = {"+": ConfChangeType.ADD_NODE, "-": ConfChangeType.REMOVE_NODE, "~": ConfChangeType.ADD_LEARNER_NODE,
           "=": ConfChangeType.UPDATE_NODE}  # fmt: skip
@@ -103,7 +104,7 @@ _STEPS = st.lists(
 _CHANGES = st.lists(st.builds(ConfChangeV2, _STEPS, st.sampled_from(ConfChangeTransition)), max_size=6)
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(_CHANGES)
 def test_majorities_before_and_after_a_change_overlap(changes: list[ConfChangeV2]) -> None:
     raft = node(ConfState([1, 2, 3]))

@@ -14,11 +14,12 @@ from etcdpy.raft.tracker import (
     majority_index,
     majority_vote,
 )
+from tests.support.groups import examples
 
 IDS = st.sets(st.integers(1, 9), max_size=7)
 MATCHES = st.fixed_dictionaries({id_: st.integers(0, 6) for id_ in range(1, 10)})
 VOTES = st.dictionaries(st.integers(1, 9), st.booleans())
-thorough = settings(derandomize=True, max_examples=200, deadline=None)
+thorough = settings(derandomize=True, max_examples=examples(200), deadline=None)
 
 
 def new_inflights() -> Inflights:

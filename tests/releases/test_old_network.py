@@ -6,15 +6,13 @@ import contextlib
 import sys
 from typing import TYPE_CHECKING
 
-import pytest
-
 from etcdpy.testing.namespaces import Namespace
 from tests.support.networks import needs_namespaces
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = [needs_namespaces, pytest.mark.external]
+pytestmark = needs_namespaces
 
 PROGRAM = """
 import pathlib, socket, subprocess, sys

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from etcdpy.rpc.port.timer_wheel import SLOT_S, SLOTS, TimerWheel
 from tests.rpc.clocks import FakeClock
+from tests.support.groups import examples
 
 ROUND_S = SLOT_S * SLOTS
 
@@ -127,7 +128,7 @@ def test_close_removes_all_calls_and_timers(clock: FakeClock, deadlines: TimerWh
         max_size=16,
     )
 )
-@settings(derandomize=True, max_examples=100, deadline=None)
+@settings(derandomize=True, max_examples=examples(100), deadline=None)
 def test_no_call_is_early_late_or_lost(steps: list[tuple[str, float]]) -> None:
     clock = FakeClock()
     deadlines = TimerWheel(clock)

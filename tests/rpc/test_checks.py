@@ -37,6 +37,7 @@ from etcdpy.server.errors import (
     TxnTooDeep,
     ValueProvided,
 )
+from tests.support.groups import examples
 from tests.support.nested_txns import nested_put
 
 if TYPE_CHECKING:
@@ -250,7 +251,7 @@ def test_deeply_nested_puts_are_checked() -> None:
         check(nested([nested([nested([put(b"a")])])]), put(b"a"))
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(
     intervals=st.lists(st.tuples(st.binary(max_size=2), st.binary(max_size=2)), max_size=12),
     key=st.binary(max_size=3),

@@ -15,6 +15,7 @@ from etcdpy.proto.rpc_pb2 import (
 )
 from etcdpy.rpc.grpc.response_encoding import HeaderEncoder, encode_range, single_key
 from etcdpy.wire.protobuf import encode_field
+from tests.support.groups import examples
 
 ids = st.integers(0, (1 << 64) - 1)
 revisions = st.integers(0, (1 << 63) - 1)
@@ -26,7 +27,7 @@ key_values = st.builds(
 )
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(cluster_id=ids, member_id=ids, revision=revisions, term=ids)
 def test_encoded_header_equals_protobuf(cluster_id: int, member_id: int, revision: int, term: int) -> None:
     encoder = HeaderEncoder(cluster_id, member_id)
@@ -37,7 +38,7 @@ def test_encoded_header_equals_protobuf(cluster_id: int, member_id: int, revisio
         assert encoder.encode(changed, 1) == HeaderEncoder(cluster_id, member_id).encode(changed, 1)
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(kvs=st.lists(key_values, max_size=4), count=revisions, more=st.booleans())
 def test_encoded_range_equals_protobuf(kvs: list[KeyValue], count: int, more: bool) -> None:
     header = HeaderEncoder(1, 2).encode(3, 4)
@@ -49,7 +50,7 @@ def test_encoded_range_equals_protobuf(kvs: list[KeyValue], count: int, more: bo
     assert encode_field(b"\x0a", body) == wrapped.SerializeToString()
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(
     request=st.builds(
         RangeRequest,
@@ -66,7 +67,7 @@ def test_single_key_recognises_lookups_of_one_key(request: RangeRequest) -> None
     assert single_key(request.SerializeToString()) == expected
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(data=st.binary(max_size=8) | st.binary(max_size=6).map(lambda tail: b"\x0a\x02" + tail))
 def test_single_key_agrees_with_the_protobuf_parser(data: bytes) -> None:
     single = single_key(data)

@@ -22,6 +22,7 @@ from etcdpy.rpc.http.gateway_json import (
     encode,
     encode_in_steps,
 )
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -253,7 +254,7 @@ RESPONSES = st.one_of(
 )
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(message=RESPONSES)
 def test_mapping_equals_that_of_protobuf(message: Message) -> None:
     text = encode(message)
@@ -263,7 +264,7 @@ def test_mapping_equals_that_of_protobuf(message: Message) -> None:
     assert decode_to(json_format.MessageToJson(message), type(message)) == message
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(
     data=st.one_of(
         st.binary(max_size=60), st.text(alphabet='{}[]":,0123456789eE.-abkeylimtrunsf\\ ', max_size=60)
@@ -280,7 +281,7 @@ BODY = b' {"a":"}\\"{"} \n{"b":[{"c":"\\\\"}]}{}{"d":{"e":[1,2]}}\t'
 VALUES = [b'{"a":"}\\"{"}', b'{"b":[{"c":"\\\\"}]}', b"{}", b'{"d":{"e":[1,2]}}']
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(cuts=st.lists(st.integers(0, len(BODY)), max_size=8))
 def test_objects_are_split_from_pieces_of_any_size(cuts: list[int]) -> None:
     splitter = JsonSplitter(1000)

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from tests.rpc.fuzz_grpc import messages_of, run_and_check
 from tests.rpc.grpc_wire import pack_message
+from tests.support.groups import examples
 
 CORPUS = sorted(Path(__file__).parent.joinpath("corpus").iterdir())
 ACTIONS = st.one_of(st.integers(0, 12), st.sampled_from(list(b"pefr")), st.integers(0, 255))
@@ -21,7 +22,7 @@ def test_corpus_keeps_all_invariants(path: Path) -> None:
 
 
 @given(st.lists(ACTIONS, max_size=200))
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 def test_random_programs_keep_all_invariants(program: list[int]) -> None:
     run_and_check(bytes(program))
 

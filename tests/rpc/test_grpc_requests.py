@@ -15,6 +15,7 @@ from etcdpy.rpc.grpc.request_headers import parse_timeout
 from etcdpy.rpc.grpc.router import Kind
 from tests.http2 import wire
 from tests.rpc.grpc_wire import PATH, RECEIVE_BYTES_MAX, MemoryClient, pack_message, router_of
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from etcdpy.rpc.grpc.call import Call
@@ -460,7 +461,7 @@ def test_undelivered_data_of_paused_calls_is_limited(service: Service) -> None:
     st.lists(st.integers(1, 40), max_size=30),
     st.booleans(),
 )
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 def test_random_messages_arrive_whole(
     messages: list[tuple[bytes, int]], cuts: list[int], ended: bool
 ) -> None:
@@ -481,7 +482,7 @@ def test_random_messages_arrive_whole(
 
 
 @given(st.lists(st.binary(max_size=200), max_size=8), st.booleans(), st.sampled_from(list(Kind)))
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 def test_invalid_bodies_do_not_close_the_connection(pieces: list[bytes], ended: bool, kind: Kind) -> None:
     service = Service()
     client = MemoryClient(router_of(kind, service.start))

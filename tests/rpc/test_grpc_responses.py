@@ -26,6 +26,7 @@ from etcdpy.rpc.grpc.router import Kind, Method, Router
 from etcdpy.rpc.port.listeners import http2_limits
 from tests.http2 import wire
 from tests.rpc.grpc_wire import PATH, WINDOW_DEFAULT, MemoryClient, NoMember, pack_message, router_of
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -251,7 +252,7 @@ def test_status_message_is_percent_encoded(message: str, encoded: str) -> None:
 
 
 @given(st.text(max_size=300))
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 def test_any_status_message_arrives(message: str) -> None:
     client = MemoryClient(
         router_of(Kind.UNARY, lambda call, data: call.fail(RpcError(Code.ABORTED, message)))

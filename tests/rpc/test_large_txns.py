@@ -23,6 +23,7 @@ from etcdpy.server.errors import KeyNotFound, ServerError
 from tests.rpc.fakes import FakeMember, ModelStore
 from tests.rpc.harness import run_async, serving_member
 from tests.rpc.test_txn import NullBackend, delete, get, nested, put
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -108,7 +109,9 @@ def decode(response: Any) -> Any:
 
 @pytest.mark.patches
 @pytest.mark.usefixtures("small_responses")
-@settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(
+    max_examples=examples(60), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
+)
 @given(st.lists(txns, min_size=5, max_size=20))
 def test_later_writes_are_not_in_the_response(
     stores: tuple[Store, ModelStore], requests: list[pb.TxnRequest]
@@ -128,7 +131,9 @@ def test_later_writes_are_not_in_the_response(
 
 @pytest.mark.patches
 @pytest.mark.usefixtures("small_responses")
-@settings(max_examples=200, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(
+    max_examples=examples(200), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
+)
 @given(request=ranges())
 def test_range_read_in_steps_equals_range_read_at_once(
     stores: tuple[Store, ModelStore], request: pb.RangeRequest
@@ -165,7 +170,9 @@ def holds_for_each_key(kvs: list[KeyValue], compare: pb.Compare) -> bool:
     return all(value > wanted if compare.result == pb.Compare.GREATER else value < wanted for value in found)
 
 
-@settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(
+    max_examples=examples(300), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
+)
 @given(requested=st.lists(compares(), min_size=1, max_size=6))
 def test_range_compare_holds_if_it_holds_for_each_key(
     stores: tuple[Store, ModelStore], requested: list[pb.Compare]

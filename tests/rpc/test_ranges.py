@@ -14,6 +14,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.server.apply.ranges import RangeContent, read_range
 from tests.rpc.fakes import ModelStore
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -177,7 +178,7 @@ def expected_response(store: ModelStore, request: RangeRequest) -> tuple[list[by
     return [kv.key for kv in (bounded[: request.limit] if more else bounded)], more
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(
     puts=st.lists(st.tuples(st.sampled_from(b"abcdef"), st.binary(max_size=2)), max_size=12),
     limit=st.integers(-1, 7),

@@ -18,6 +18,7 @@ from etcdpy.server.apply.fast_requests import SimplePut, SimpleTxn
 from etcdpy.server.apply.lenient_decoder import decode_lenient
 from etcdpy.server.apply.requests import decode_entry, encode_request
 from etcdpy.wire.protobuf import encode_varint
+from tests.support.groups import examples
 from tests.support.nested_txns import nested_put
 
 if TYPE_CHECKING:
@@ -81,7 +82,7 @@ def entries(draw: st.DrawFn) -> bytes:
     return b"".join(draw(st.permutations(parts)))
 
 
-@settings(derandomize=True, deadline=None, max_examples=1000)
+@settings(derandomize=True, deadline=None, max_examples=examples(1000))
 @given(entries())
 def test_entry_is_decoded_as_by_protobuf(data: bytes) -> None:
     internal = InternalRaftRequest.FromString(data)
@@ -112,7 +113,7 @@ def assert_equal(found: Any, message: Any) -> None:
         assert found.WhichOneof(oneof.name) == message.WhichOneof(oneof.name)
 
 
-@settings(derandomize=True, deadline=None, max_examples=1000)
+@settings(derandomize=True, deadline=None, max_examples=examples(1000))
 @given(st.data())
 def test_lenient_decoder_gives_the_same_values_as_protobuf(data: st.DataObject) -> None:
     message_type = GetMessageClass(data.draw(st.sampled_from(KINDS)).message_type)

@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.testing.simulation.linearizability import Call, Kind, check_history, is_linearizable
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -134,7 +135,7 @@ def explains(order: Sequence[Call]) -> bool:
     return True
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(histories())
 def test_the_checker_agrees_with_one_that_tries_all_orders(calls: list[Call]) -> None:
     assert is_linearizable(calls) is by_trying_all(calls)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import pytest
-
 from etcdpy.testing import namespaces
 
-needs_namespaces = pytest.mark.skipif(
-    not namespaces.is_available(), reason="needs root, iptables, iproute2 and util-linux"
+from .groups import needs
+
+needs_namespaces = needs(
+    lambda: "" if namespaces.is_available() else "needs root, iptables, iproute2 and util-linux"
 )

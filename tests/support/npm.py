@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from typing import TYPE_CHECKING
 
-import pytest
+from .groups import installed_program
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -16,9 +15,7 @@ SECONDS_MAX = 180
 
 def install_package(package: str, directory: Path) -> Path:
     """Install a package and return the directory `node_modules`. The test is skipped without npm."""
-    npm = shutil.which("npm")
-    if npm is None:
-        pytest.skip("npm is not installed")
+    npm = installed_program("npm")
     flags = ["--no-audit", "--no-fund", "--ignore-scripts", "--no-package-lock"]
     installed = subprocess.run(
         [npm, "install", "--prefix", str(directory), *flags, package],

@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import pytest
+from .groups import check_marker, installed_program, is_in_first_group
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -35,7 +35,6 @@ GO_RELEASES = ("3.5.1", "3.5", "3.6", "3.7")
 REFERENCE_RELEASE = "3.7"
 OLD_RELEASE = "3.5.1"
 KUBERNETES_MODULE = Path(__file__).parent.parent / "kubernetes"
-NO_GO = "etcd and the tests of Kubernetes are built with Go, which is not installed"
 
 
 @dataclass(frozen=True)
@@ -81,6 +80,13 @@ def etcdpy_command() -> tuple[str, ...]:
     return (str(script),) if script.exists() else (sys.executable, "-m", "etcdpy")
 
 
+def ctl_command() -> tuple[str, ...]:
+    """Return a tool that prepares or changes a cluster: etcdpyctl in the first group, otherwise etcdctl."""
+    if is_in_first_group():
+        return (sys.executable, "-m", "etcdpy.ctl.main")
+    return (reference_program("etcdctl"),)
+
+
 def etcdctl_programs() -> dict[str, str]:
     """Return the etcdctl programs by release: 3.7, 3.5 (3.5.1), and 3.4 if Debian's is installed."""
     programs = {"3.5": old_program("etcdctl"), "3.7": reference_program("etcdctl")}
@@ -92,17 +98,12 @@ def etcdctl_programs() -> dict[str, str]:
 
 def system_etcd_kind() -> Kind | None:
     """Return etcd 3.4 if the system has it."""
+    check_marker("etcd 3.4")
     program = shutil.which("etcd", path=SYSTEM_PATH)
     if program is None:
         return None
     found = re.search(r"etcd Version: (3\.4\.\d+)", version_text(program, "--version"))
     return None if found is None else Kind(f"etcd-{found[1]}", (program,))
-
-
-def require_go() -> None:
-    """Skip the test that needs Go if it is missing."""
-    if shutil.which("go") is None:
-        pytest.skip(NO_GO)
 
 
 def built_kind(release: str) -> Kind:
@@ -117,16 +118,17 @@ def built_programs(release: str) -> Path:
     Missing programs are built in a temporary directory, which is renamed at the end. An interrupted build
     therefore leaves no incomplete directory.
     """
+    check_marker(f"etcd {release}")
     module = GO_MODULES / f"etcd-{release}"
     found = re.search(r"go\.etcd\.io/etcd/server/v3 v(\S+)", (module / "go.mod").read_text())
     assert found is not None, f"{module} does not name a version of etcd"
     with locked_cache() as cache:
         path = cache / found[1]
         if not path.exists():
-            require_go()
+            go = installed_program("go")
             with tempfile.TemporaryDirectory(dir=cache) as parent:
                 target = Path(parent) / "bin"
-                subprocess.run(["go", "build", "-o", f"{target}/", "tool"], cwd=module, check=True)
+                subprocess.run([go, "build", "-o", f"{target}/", "tool"], cwd=module, check=True)
                 (target / "server").rename(target / "etcd")
                 target.rename(path)
     return path
@@ -134,10 +136,10 @@ def built_programs(release: str) -> Path:
 
 def built_kubernetes_tests(package: str = ".") -> Path:
     """Return the program with the tests of a Go package in `tests/kubernetes`, built if it is out of date."""
-    require_go()
+    go = installed_program("go")
     with locked_cache() as cache:
         path = cache / f"{(KUBERNETES_MODULE / package).name}.test"
-        subprocess.run(["go", "test", "-c", "-o", path, f"./{package}"], cwd=KUBERNETES_MODULE, check=True)
+        subprocess.run([go, "test", "-c", "-o", path, f"./{package}"], cwd=KUBERNETES_MODULE, check=True)
     return path
 
 
@@ -163,6 +165,8 @@ def clean_environment(**extra: str) -> dict[str, str]:
 
 
 if __name__ == "__main__":
+    if shutil.which("go") is None:
+        sys.exit("etcd and the tests of Kubernetes are built with Go, which is not installed")
     for each in GO_RELEASES:
         print(built_programs(each))  # noqa: T201 - a program
     print(built_kubernetes_tests())  # noqa: T201

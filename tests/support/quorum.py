@@ -8,12 +8,13 @@ import subprocess
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.testing.cluster import Cluster, ClusterMember
+from etcdpy.testing.cluster import ClusterMember
 from etcdpy.testing.ports import free_ports
 from tests.support.waiting import eventually
 
 from .client import Client
-from .programs import clean_environment, reference_program
+from .forking import ForkingCluster
+from .programs import clean_environment, ctl_command
 from .scrape import fetch
 
 if TYPE_CHECKING:
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
 SECONDS_MAX = 30.0
 
 
-class MixedCluster(Cluster):
+class MixedCluster(ForkingCluster):
     """A cluster with one kind of program for each member. `join` adds members."""
 
     def __init__(self, directory: Path, kinds: Sequence[Kind], flags: Sequence[str] = ()) -> None:
@@ -112,7 +113,7 @@ class MixedCluster(Cluster):
         """Run etcdctl and return its output, or None if it failed."""
         endpoints = ",".join(member.endpoint for member in members or self.running())
         result = subprocess.run(
-            [reference_program("etcdctl"), f"--endpoints={endpoints}", *arguments],
+            [*ctl_command(), f"--endpoints={endpoints}", *arguments],
             env=clean_environment(),
             capture_output=True,
             text=True,

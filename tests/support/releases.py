@@ -29,7 +29,7 @@ OUR_RELEASE = "3.7"
 
 def mix(text: str, *values: Any, slow: bool = False) -> ParameterSet:
     """Return a test parameter with the releases of the members and more values."""
-    marks = [pytest.mark.slow] if slow else []
+    marks = [pytest.mark.external, pytest.mark.slow] if slow else [pytest.mark.external]
     return pytest.param(text, *values, marks=marks, id="-".join([text.replace(" ", "-"), *map(str, values)]))
 
 

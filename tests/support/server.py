@@ -10,7 +10,8 @@ import contextlib
 import subprocess
 from typing import TYPE_CHECKING
 
-from etcdpy.testing.cluster import READY_SECONDS_MAX, STOP_SECONDS_MAX, Cluster, ClusterMember, MemberFailed
+from etcdpy.testing.cluster import READY_SECONDS_MAX, STOP_SECONDS_MAX, ClusterMember, MemberFailed
+from tests.support.forking import ForkingCluster
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 READY_LINE = "ready to serve client requests"
 
 
-class _BareCluster(Cluster):
+class _BareCluster(ForkingCluster):
     """A cluster whose members get no arguments besides `flags`."""
 
     def _arguments(self, member: ClusterMember) -> list[str]:

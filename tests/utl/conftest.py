@@ -19,7 +19,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import keep_reserved
 from etcdpy.utl.main import main
 from tests.support.client import Client
-from tests.support.programs import clean_environment, reference_program
+from tests.support.programs import clean_environment, ctl_command, reference_program
 from tests.support.server import Server
 
 if TYPE_CHECKING:
@@ -247,7 +247,7 @@ def fill_and_stop(
 def save_snapshot(server: Server, target: Path, *flags: str) -> None:
     done = subprocess.run(
         [
-            reference_program("etcdctl"),
+            *ctl_command(),
             f"--endpoints={server.endpoint}",
             *flags,
             "snapshot",

@@ -136,6 +136,7 @@ def test_etcdpy_starts_on_imported_member(
     assert list_files(etcd_server.server.data_directory) == before
 
 
+@pytest.mark.external
 def test_etcdpy_starts_on_imported_member_of_3_4(candidate: Kind, utl: Utl, tmp_path: Path) -> None:
     """The database of etcd 3.4 does not contain the term. Uses Debian's package."""
     kind = system_etcd_kind()
@@ -144,6 +145,7 @@ def test_etcdpy_starts_on_imported_member_of_3_4(candidate: Kind, utl: Utl, tmp_
     check_import(kind, candidate, utl, tmp_path)
 
 
+@pytest.mark.external
 def test_etcdpy_starts_on_imported_member_of_3_6(candidate: Kind, utl: Utl, tmp_path: Path) -> None:
     check_import(built_kind("3.6"), candidate, utl, tmp_path)
 
@@ -169,6 +171,7 @@ def test_etcd_starts_on_exported_member(
 
 
 @pytest.mark.parametrize("release", ["3.5.1", "3.5", "3.6"])
+@pytest.mark.external
 def test_older_etcd_starts_on_exported_member(
     etcdpy_server: StoppedServer, utl: Utl, tmp_path: Path, release: str
 ) -> None:

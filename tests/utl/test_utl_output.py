@@ -6,11 +6,11 @@ flags of only one program are not compared.
 
 from __future__ import annotations
 
+import fcntl
 import json
 import re
 import shlex
 import shutil
-import subprocess
 import threading
 from typing import TYPE_CHECKING
 
@@ -215,6 +215,7 @@ def test_restore_logs_the_same_steps_as_etcdutl(files: dict[str, Path], tmp_path
 
 
 @pytest.mark.parametrize("size", [0, 1, 9, 10, 2_000, 60_000, 1_500_000])
+@pytest.mark.external
 def test_sizes_are_formatted_as_by_etcdutl(utl: Utl, size: int) -> None:
     path = utl.directory / "file"
     buckets = dict.fromkeys(b"key meta".split(), list)
@@ -350,18 +351,12 @@ def test_timeout_waits_for_the_member_to_stop(etcdpy_server: StoppedServer, utl:
     database = etcdpy_server.server.data_directory / "member" / "snap" / "db"
     lock = database.parent.parent / "lock"
     for timeout in ("--timeout=1m", "--timeout=0"):
-        held = subprocess.Popen(
-            ["flock", lock, "sh", "-c", "echo locked; read line"],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
-        )  # fmt: skip
-        with held:
-            assert held.stdout is not None
-            assert held.stdout.readline() == "locked\n"
-            release = threading.Timer(0.2, held.communicate, ["\n"])
+        with lock.open() as held:
+            fcntl.flock(held, fcntl.LOCK_EX)
+            release = threading.Timer(0.2, fcntl.flock, [held, fcntl.LOCK_UN])
             release.start()
             assert utl.run_ok("hashkv", database, timeout)
-            release.join()  # it reads from the pipes that `held` closes next
-        assert held.returncode == 0
+            release.join()
 
 
 def test_status_of_database_equals_that_of_its_snapshot(etcdpy_server: StoppedServer, utl: Utl) -> None:

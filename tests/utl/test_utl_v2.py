@@ -5,6 +5,8 @@ from __future__ import annotations
 from contextlib import closing
 from typing import TYPE_CHECKING
 
+import pytest
+
 from tests.support.programs import old_kind
 from tests.support.server import Server
 from tests.support.v2_client import V2Client
@@ -15,6 +17,8 @@ if TYPE_CHECKING:
     from tests.support.programs import Kind
 
     from .conftest import Utl
+
+pytestmark = pytest.mark.external
 
 HISTORY = 60
 

@@ -20,6 +20,7 @@ from etcdpy.wal.record import (
     read_head,
 )
 from etcdpy.wire.protobuf import encode_varint
+from tests.support.groups import examples
 
 # The first bytes of a log of etcd 3.6.5.
 GOLDEN = bytes.fromhex(
@@ -29,7 +30,7 @@ GOLDEN = bytes.fromhex(
 )
 METADATA = bytes.fromhex("08a1dec695e2add0d0860110b68cc7a1de9c8ac7bd01")
 
-properties = settings(derandomize=True, max_examples=150, deadline=None)
+properties = settings(derandomize=True, max_examples=examples(150), deadline=None)
 
 
 def reference_frame(kind: int, data: bytes, crc: int) -> tuple[bytes, int]:

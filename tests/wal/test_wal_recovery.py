@@ -24,6 +24,7 @@ from etcdpy.wal import (
     snapshot_records,
 )
 from etcdpy.wal.record import RecordKind, RecordReader, encode_record
+from tests.support.groups import examples, sized
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -130,9 +131,13 @@ def test_every_flipped_bit_is_refused(disk: Any, directory: Path, written: Any) 
             assert disk.list_directory(directory) == [path.name]
 
 
+# The first three have each term and each vote once.
+TERMS_AND_VOTES = [((1, 2, 5)[(n + n // 3) % 3], (0, 1, 0x8E9E05C52164694D)[n % 3]) for n in range(9)]
+
+
+@pytest.mark.sized
 @pytest.mark.parametrize("type_", [None, raft_pb2.EntryNormal])
-@pytest.mark.parametrize("term", [1, 2, 5])
-@pytest.mark.parametrize("vote", [0, 1, 0x8E9E05C52164694D])
+@pytest.mark.parametrize(("term", "vote"), TERMS_AND_VOTES[: sized(3, 9)])
 @pytest.mark.parametrize("last", ["entry", "state"])
 def test_a_damaged_kind_of_a_record_is_found(
     disk: Any, directory: Path, writer_type: Any, type_: Any, term: int, vote: int, last: str
@@ -192,7 +197,7 @@ def test_entries_without_a_type_are_normal_entries(disk: Any, directory: Path) -
     assert {entry.type for entry in decode_entries(recovered.encoded)} == {EntryType.NORMAL}
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(data=st.data())
 def test_a_flipped_bit_among_zeros_is_not_taken_for_a_torn_write(
     data: st.DataObject, request: pytest.FixtureRequest
@@ -492,7 +497,7 @@ def test_a_full_disk_at_any_operation_loses_nothing_synced(
         check_promises(survivors(full, directory), promised)
 
 
-@settings(derandomize=True, max_examples=200, deadline=None)
+@settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(data=st.data())
 def test_a_crash_at_any_operation_loses_nothing_synced(
     data: st.DataObject, request: pytest.FixtureRequest

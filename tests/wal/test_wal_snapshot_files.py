@@ -18,6 +18,7 @@ from etcdpy.wal import (
     decode_snapshot,
     encode_snapshot,
 )
+from tests.support.groups import examples
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -86,7 +87,7 @@ def test_no_flipped_bit_changes_the_snapshot(tmp_path: Path) -> None:
         assert found == snapshot(7, data=b"twelve bytes")
 
 
-@settings(derandomize=True, max_examples=150, deadline=None)
+@settings(derandomize=True, max_examples=examples(150), deadline=None)
 @given(content=st.binary(max_size=80))
 def test_garbage_is_refused(content: bytes, tmp_path_factory: pytest.TempPathFactory) -> None:
     with pytest.raises(CorruptSnapshot, match=r"a\.snap"):

@@ -1,0 +1,44 @@
+"""Starts members by fork in the first group of tests, which saves half a second of imports for each.
+
+The second group starts the installed program, as do tests that change its command or Python's environment.
+"""
+
+from __future__ import annotations
+
+import atexit
+import functools
+import os
+import sys
+
+from etcdpy.testing.cluster import Cluster, ClusterMember
+from etcdpy.testing.starter import Starter, can_fork
+
+from .groups import is_in_first_group
+from .programs import etcdpy_command
+
+
+def _import_settings() -> dict[str, str]:
+    """Return the variables that have no effect after the imports."""
+    names = ("PYTHONPATH", "PYTHONHASHSEED", "ETCDPY_PURE", "LD_PRELOAD")
+    return {name: os.environ[name] for name in names if name in os.environ}
+
+
+_FIRST_SETTINGS = _import_settings()
+USUAL_COMMANDS = (etcdpy_command(), (sys.executable, "-m", "etcdpy"))
+
+
+class ForkingCluster(Cluster):
+    """A cluster that forks the members for which this makes no difference."""
+
+    def launch(self, member: ClusterMember) -> None:
+        is_usual = self.command in USUAL_COMMANDS and not member.command_prefix
+        forks = is_usual and is_in_first_group() and can_fork() and _import_settings() == _FIRST_SETTINGS
+        self._starter = _shared_starter() if forks else None
+        super().launch(member)
+
+
+@functools.cache
+def _shared_starter() -> Starter:
+    starter = Starter()
+    atexit.register(starter.close)
+    return starter

@@ -1,0 +1,178 @@
+"""A pytest plugin that divides the tests into two groups.
+
+The first group needs only what pip installs. The second group has the marker `external`: its tests need
+another program, or root. A test without the marker fails if it asks for such a program or starts one.
+
+| option            | first group | second group | slow tests of both |
+|-------------------|-------------|--------------|--------------------|
+| none              | yes         |              |                    |
+| `-m external`     |             | yes          |                    |
+| `-m "not slow"`   | yes         | yes          |                    |
+| `-m slow`         |             |              | yes                |
+
+Some tests have two sizes (`sized`): `-m slow` runs their full size, all other options a smaller one.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections import Counter
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from etcdpy.compilation import is_compiled
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Iterator
+
+# A test that uses one of these fixtures, or has its name as a parameter, needs no marker of its own.
+EXTERNAL_FIXTURES = ("reference", "browser")
+# Every POSIX system has these programs.
+BASIC_PROGRAMS = ("sh", "env")
+
+_unmarked_test: str | None = None
+_is_full_size = False
+
+
+def needs(find_problem: Callable[[], str]) -> pytest.MarkDecorator:
+    """Return the marker `external` with a condition. The test is skipped if `find_problem` returns a reason.
+
+    Unlike the condition of `skipif`, it is only evaluated if the test is selected.
+    """
+    return pytest.mark.external.with_args(functools.cache(find_problem))
+
+
+def sized(short: int, full: int) -> int:
+    """Return a number of seeds or rounds: `full` with `-m slow`. The test needs the marker `sized`."""
+    return full if _is_full_size else short
+
+
+def examples(full: int) -> int:
+    """Return the number of examples for a test of Hypothesis: `full` with `-m slow`, otherwise a quarter."""
+    return sized(full // 4, full)
+
+
+def is_in_first_group() -> bool:
+    """Return whether a test of the first group is running."""
+    return _unmarked_test is not None
+
+
+def installed_program(name: str) -> str:
+    """Return the path of a program of the system. The test is skipped if it is not installed."""
+    check_marker(name)
+    path = shutil.which(name)
+    if path is None:
+        pytest.skip(f"{name} is not installed")
+    return path
+
+
+def check_marker(program: str) -> None:
+    """Fail the running test if it belongs to the first group."""
+    if _unmarked_test is not None:
+        pytest.fail(
+            f"{_unmarked_test} needs {program}, which the extra `test` does not install: "
+            "mark the test with @pytest.mark.external and run it with `-m external`"
+        )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    global _is_full_size
+    _is_full_size = re.search(r"(?<!not )\bslow\b", config.getoption("markexpr")) is not None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
+    """Add markers before pytest applies `-m`, then deselect the kinds of tests that `-m` does not name."""
+    for item in items:
+        if _uses_external_fixture(item):
+            item.add_marker("external")
+        if getattr(getattr(item, "function", None), "is_hypothesis_test", False):
+            item.add_marker("sized")
+        if _is_full_size and item.get_closest_marker("sized"):
+            item.add_marker("slow")
+    yield
+    named = set(re.findall(r"\w+", config.getoption("markexpr")))
+    if "slow" not in named:
+        _deselect(config, items, "slow")
+        if "external" not in named:
+            _deselect(config, items, "external")
+    if is_compiled():
+        _deselect(config, items, "patches")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_setup(item: pytest.Item) -> Generator[None]:
+    for marker in item.iter_markers("external"):
+        for find_problem in marker.args:
+            if reason := find_problem():
+                item.add_marker(pytest.mark.skip(reason=reason))
+    with _guarded(item):
+        yield
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
+    with _guarded(item):
+        yield
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+    """Name the files with skipped tests, which `.ci/run` repeats at its end, and the other groups."""
+    skipped = Counter(
+        (report.nodeid.partition("::")[0], report.longrepr[2].removeprefix("Skipped: "))
+        for report in terminalreporter.stats.get("skipped", [])
+    )
+    for (file, reason), count in sorted(skipped.items()):
+        terminalreporter.write_line(f"Skipped in {file} ({count}): {reason}")
+    if not config.getoption("markexpr"):
+        terminalreporter.write_line("Not selected: -m external (tests that need other programs), -m slow")
+
+
+def _uses_external_fixture(item: pytest.Item) -> bool:
+    parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
+    names = [*getattr(item, "fixturenames", ()), *(value for value in parameters if isinstance(value, str))]
+    return any(name in EXTERNAL_FIXTURES for name in names)
+
+
+def _deselect(config: pytest.Config, items: list[pytest.Item], marker: str) -> None:
+    marked = [item for item in items if item.get_closest_marker(marker)]
+    if marked:
+        items[:] = [item for item in items if not item.get_closest_marker(marker)]
+        config.hook.pytest_deselected(items=marked)
+
+
+@contextlib.contextmanager
+def _guarded(item: pytest.Item) -> Iterator[None]:
+    """Check each program that this process starts, unless the test belongs to the second group."""
+    if item.get_closest_marker("external"):
+        yield
+        return
+    start = subprocess.Popen.__init__
+
+    def start_checked(process: subprocess.Popen[Any], args: Any, *more: Any, **options: Any) -> None:
+        program = os.fsdecode(args if isinstance(args, str | bytes | os.PathLike) else args[0])
+        if _is_outside_program(program):
+            check_marker(program)
+        start(process, args, *more, **options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sys.modules[__name__], "_unmarked_test", item.nodeid)
+        patch.setattr(subprocess.Popen, "__init__", start_checked)
+        yield
+
+
+def _is_outside_program(program: str) -> bool:
+    """Return whether a program exists and is neither Python, a script of its environment, nor a basic one."""
+    found = shutil.which(program)
+    if found is None or Path(found).name in BASIC_PROGRAMS:
+        return False
+    path, python = Path(found).resolve(), Path(sys.executable)
+    return path != python.resolve() and path.parent != python.parent.resolve()
