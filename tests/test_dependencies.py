@@ -15,6 +15,8 @@ from packaging.requirements import Requirement
 
 from etcdpy.auth import passwords
 from etcdpy.backend import Backend, BackendError
+from etcdpy.client import Client, EtcdError
+from tests.support.server import Server
 
 ROOT = Path(__file__).resolve().parent.parent
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -49,6 +51,17 @@ def test_releases_with_known_faults_are_excluded(name, version, platform):
         if one.name == name and (one.marker is None or one.marker.evaluate({"sys_platform": platform}))
     ]
     assert version not in wanted.specifier
+
+
+@pytest.mark.cluster
+def test_a_blocking_client_reconnects_after_a_failed_call(candidate, tmp_path):
+    with Server(candidate, tmp_path) as server, Client(server.endpoint, timeout=30) as client:
+        client.put("a", "1")
+        server.kill()
+        with pytest.raises(EtcdError):
+            client.within(0.2).get("a")
+        server.start()
+        assert client.get("a").kv.value == b"1"
 
 
 def test_the_file_format_does_not_depend_on_the_default_engine(tmp_path):
