@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 DEFAULT_PORT: Final = 2379
+# What a `keepalive_timeout` of 0 means, as in Go's gRPC library.
+_PING_TIMEOUT_S: Final = 20.0
 _SECURE_SCHEMES: Final = frozenset({"https", "unixs"})
 _SCHEMES: Final = _SECURE_SCHEMES | {"http", "unix"}
 
@@ -95,6 +97,9 @@ class Settings:
     max_request_bytes: int = -1
 
     def __post_init__(self) -> None:
+        given: str | Iterable[str] = self.endpoints
+        if not isinstance(given, tuple):  # otherwise each character of a text would be a host
+            object.__setattr__(self, "endpoints", parse_endpoints(given))
         if not self.endpoints:
             raise BadEndpoint("a client needs an endpoint")
         if (self.user is None) != (self.password is None):
@@ -104,6 +109,7 @@ class Settings:
 
     def channel_options(self, endpoint: Endpoint) -> list[Option]:
         """Return the options for a grpcio channel."""
+        ping_timeout_ms = _milliseconds(self.keepalive_timeout or _PING_TIMEOUT_S)
         options: list[Option] = [
             ("grpc.max_receive_message_length", self.max_message_bytes),
             ("grpc.max_send_message_length", self.max_request_bytes),
@@ -116,7 +122,9 @@ class Settings:
             ("grpc.initial_reconnect_backoff_ms", 100),
             ("grpc.max_reconnect_backoff_ms", 1000),
             ("grpc.keepalive_time_ms", _milliseconds(self.keepalive_time)),
-            ("grpc.keepalive_timeout_ms", _milliseconds(self.keepalive_timeout)),
+            ("grpc.keepalive_timeout_ms", ping_timeout_ms),
+            # grpcio waits this long for the response to a ping, whatever the option above says.
+            ("grpc.http2.ping_timeout_ms", ping_timeout_ms),
             ("grpc.keepalive_permit_without_calls", int(self.keepalive_without_calls)),
             ("grpc.http2.max_pings_without_data", 0),
         ]

@@ -193,11 +193,18 @@ class Registry:
 def _channel(config: Config, endpoint: str) -> Any:
     import grpc
 
+    # The limits of Go's gRPC library: a timeout of 0 means 20 s, and pings are at least 10 s apart, because
+    # servers close connections that ping too often.
+    ping_timeout_ms = int((config.discovery_keepalive_timeout_s or 20) * 1000)
     options = [
         # In grpcio this option also limits the duration of a connection attempt.
         ("grpc.min_reconnect_backoff_ms", int(config.discovery_dial_timeout_s * 1000)),
-        ("grpc.keepalive_time_ms", int(config.discovery_keepalive_time_s * 1000)),
-        ("grpc.keepalive_timeout_ms", int(config.discovery_keepalive_timeout_s * 1000)),
+        ("grpc.keepalive_time_ms", int(max(config.discovery_keepalive_time_s, 10) * 1000)),
+        ("grpc.keepalive_timeout_ms", ping_timeout_ms),
+        # grpcio waits this long for the response to a ping, whatever the option above says.
+        ("grpc.http2.ping_timeout_ms", ping_timeout_ms),
+        # Keep pinging while the watch waits for the other members.
+        ("grpc.http2.max_pings_without_data", 0),
         ("grpc.enable_http_proxy", 0),
     ]
     scheme, separator, address = endpoint.rpartition("://")
