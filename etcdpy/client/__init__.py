@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from etcdpy.client.errors import DeadlineExceeded as DeadlineExceeded
     from etcdpy.client.errors import EtcdError as EtcdError
     from etcdpy.client.errors import FailedPrecondition as FailedPrecondition
+    from etcdpy.client.errors import ForkError as ForkError
     from etcdpy.client.errors import FutureRevision as FutureRevision
     from etcdpy.client.errors import InvalidArgument as InvalidArgument
     from etcdpy.client.errors import LeaseExists as LeaseExists
@@ -82,9 +83,9 @@ _NAMES: Final = {
     "election": "AsyncElection Election",
     "errors": (
         "AuthFailed Cancelled Closed CompactedError Conflict DataLoss DeadlineExceeded EtcdError "
-        "FailedPrecondition FutureRevision InvalidArgument LeaseExists LeaseNotFound NoLeader NoSpace "
-        "NotFound NotHeld NotSent OutOfRange PermissionDenied ResourceExhausted Unauthenticated Unavailable "
-        "Unimplemented WatchEnded"
+        "FailedPrecondition ForkError FutureRevision InvalidArgument LeaseExists LeaseNotFound NoLeader "
+        "NoSpace NotFound NotHeld NotSent OutOfRange PermissionDenied ResourceExhausted Unauthenticated "
+        "Unavailable Unimplemented WatchEnded"
     ),
     "keys": "KeyRange between from_key prefix",
     "lease": "AsyncLease Lease TimeToLive",

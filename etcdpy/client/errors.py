@@ -40,6 +40,14 @@ class EtcdError(Exception):
         doubt = " (whether it took effect is not known)" if self.maybe_applied else ""
         return f"{self.text or self.code.name}{doubt}"
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Let `pickle` and `copy` bypass `__init__`, whose arguments differ between the subclasses."""
+        return _new_error, (type(self), self.args), self.__dict__
+
+
+def _new_error(kind: type[EtcdError], args: tuple[object, ...]) -> EtcdError:
+    return kind.__new__(kind, *args)
+
 
 class Cancelled(EtcdError):
     """CANCELLED: the call was cancelled, by this client or by the server."""
@@ -152,6 +160,10 @@ class Closed(EtcdError):
 
     def __init__(self, text: str) -> None:
         super().__init__(text, Code.CANCELLED)
+
+
+class ForkError(Closed):
+    """The object belongs to the parent process, or grpcio cannot be used in this child process."""
 
 
 TEXT_COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
