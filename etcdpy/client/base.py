@@ -43,7 +43,10 @@ class Calls:
         return view
 
     def at(self, endpoint: str) -> Self:
-        """Return a copy of this client that uses only this endpoint. Raises BadEndpoint."""
+        """Return a copy of this client that sends its calls only to this endpoint. Raises BadEndpoint.
+
+        Watches and lease renewals stay on the streams that all copies share.
+        """
         view = copy.copy(self)
         view._endpoint = self._caller.find_endpoint(endpoint).text
         return view
@@ -69,7 +72,9 @@ class Calls:
         Raises:
             EtcdError: the subclass for the status.
         """
-        return await self._send(rpc, request, timeout=timeout, endpoint=endpoint, repeatable=repeatable)
+        return await self._send(
+            rpc, request, timeout=timeout, endpoint=endpoint, repeatable=repeatable, writes=not rpc.repeatable
+        )
 
     @sync_or_async_iterator
     async def receive(
@@ -107,6 +112,7 @@ class Calls:
         timeout: Timeout = DEFAULT,
         endpoint: str | None = None,
         repeatable: bool | None = None,
+        writes: bool = False,
     ) -> Response:
         return await self._caller.call(
             rpc,
@@ -114,6 +120,7 @@ class Calls:
             timeout=self._timeout if timeout is DEFAULT else timeout,
             endpoint=endpoint or self._endpoint,
             repeatable=repeatable,
+            writes=writes,
         )
 
     def _receive(

@@ -114,6 +114,7 @@ class Caller:
         timeout: Timeout = DEFAULT,
         endpoint: str | None = None,
         repeatable: bool | None = None,
+        writes: bool = False,
     ) -> Response:
         """Send a request and return its response, retried as far as the rules and the timeout allow.
 
@@ -122,25 +123,30 @@ class Caller:
             timeout: seconds for all attempts together; None for no limit.
             endpoint: use only this endpoint.
             repeatable: overrides the default of `rpc`; see `rpcs`.
+            writes: the call changes something although it is repeatable, so errors need `maybe_applied`.
 
         Raises:
             EtcdError: the subclass for the status.
         """
         fixed = None if endpoint is None else self.find_endpoint(endpoint)
         deadline = self.deadline(timeout)
-        attempts = Attempts(
-            repeatable=getattr(rpc, "repeatable", False) if repeatable is None else repeatable,
-            has_user=self.settings.user is not None,
-        )
+        if repeatable is None:
+            repeatable = getattr(rpc, "repeatable", False)
+        attempts = Attempts(repeatable=repeatable, has_user=self.settings.user is not None)
         backoff = self.new_backoff(fixed)
-        while True:
-            target = fixed or self.current_endpoint
-            token = await self._token_for(rpc, deadline)
-            try:
-                return await self._attempt(target, rpc, request, _left(deadline), self.metadata(token=token))
-            except (grpc.RpcError, Unavailable, ValueError) as raw:
-                error = self._error_of_attempt(raw, deadline)
-            await self._prepare_retry(error, attempts.decide(error), target, token, backoff, deadline)
+        try:
+            while True:
+                target = fixed or self.current_endpoint
+                token = await self._token_for(rpc, deadline)
+                metadata = self.metadata(token=token)
+                try:
+                    return await self._attempt(target, rpc, request, _left(deadline), metadata)
+                except (grpc.RpcError, Unavailable, ValueError) as raw:
+                    error = self._error_of_attempt(raw, deadline)
+                await self._prepare_retry(error, attempts.decide(error), target, token, backoff, deadline)
+        except EtcdError as last:
+            last.maybe_applied = attempts.maybe_executed and (writes or not repeatable)
+            raise
 
     async def _attempt(
         self,

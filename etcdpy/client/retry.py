@@ -17,6 +17,7 @@ from etcdpy.client.errors import (
     TEXT_OLD_AUTH_REVISION,
     TEXT_USER_EMPTY,
     NoLeader,
+    NoSpace,
     NotSent,
 )
 
@@ -34,6 +35,21 @@ _OUTCOME_UNKNOWN: Final = frozenset(
     {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.INTERNAL, Code.ABORTED}
 )
 _REFUSALS: Final = ("etcdserver: ", "auth: ", "bcrypt: ", "raft proposal dropped")
+# The member has stopped waiting for the proposal. etcd's Lock and Election services send these as UNKNOWN.
+_INTERRUPTIONS: Final = (
+    "etcdserver: request timed out",
+    "etcdserver: request cancel",
+    "etcdserver: server stopped",
+    "etcdserver: leader changed",
+)
+# RESOURCE_EXHAUSTED with these texts, in lower case, is about the request. Other texts can come after a
+# write: a member that exceeds its quota applies the write and then says so, and a response can be too large.
+_REQUEST_LIMITS: Final = (
+    "too many requests",
+    "sent message larger than max",
+    "grpc: received message",
+    "server: received message",
+)
 _TOKEN_TEXTS: Final = (TEXT_INVALID_TOKEN, TEXT_OLD_AUTH_REVISION, TEXT_USER_EMPTY)
 # A server that has rejected this many new tokens in a row will reject the next one, too.
 AUTHENTICATIONS_MAX: Final = 3
@@ -53,23 +69,27 @@ class Attempts:
     Args:
         repeatable: whether a second execution changes nothing.
         has_user: whether a new token can be fetched.
+
+    Attributes:
+        maybe_executed: whether any attempt so far may have taken effect.
     """
 
     def __init__(self, *, repeatable: bool, has_user: bool) -> None:
         self._repeatable = repeatable
         self._has_user = has_user
         self._authentications_left = AUTHENTICATIONS_MAX
+        self.maybe_executed = False
 
     def decide(self, error: EtcdError) -> Decision:
-        """Decide what to do about an error, and set its `maybe_applied` if it is to be raised."""
+        """Decide what to do about an error, and record whether the attempt may have taken effect."""
         if isinstance(error, NotSent):
             return Decision.NEXT_ENDPOINT
         if self._authentications_left and self._is_new_token_accepted(error):
             self._authentications_left -= 1
             return Decision.AUTHENTICATE
-        if self._repeatable:
-            return Decision.NEXT_ENDPOINT if error.code is Code.UNAVAILABLE else Decision.RAISE
-        error.maybe_applied = may_have_been_applied(error)
+        self.maybe_executed |= may_have_been_applied(error)
+        if self._repeatable and error.code is Code.UNAVAILABLE:
+            return Decision.NEXT_ENDPOINT
         return Decision.RAISE
 
     def _is_new_token_accepted(self, error: EtcdError) -> bool:
@@ -106,6 +126,10 @@ def may_have_been_applied(error: EtcdError) -> bool:
     """Return whether a call with this error may have taken effect."""
     if isinstance(error, NoLeader):
         return False
+    if error.text.startswith(_INTERRUPTIONS) or isinstance(error, NoSpace):
+        return True
+    if error.code is Code.RESOURCE_EXHAUSTED:
+        return not any(limit in error.text.lower() for limit in _REQUEST_LIMITS)
     if error.code is Code.UNKNOWN:
         # etcd's errors without a code of their own arrive as UNKNOWN, but so do failures of proxies in
         # between.
@@ -126,5 +150,5 @@ def is_token_refusal_text(text: str) -> bool:
 def is_stream_interrupted(error: EtcdError) -> bool:
     """Return whether it is useful to reopen a stream that ended with this error."""
     if error.code is Code.UNKNOWN:
-        return not error.text.startswith(_REFUSALS)
+        return error.text.startswith(_INTERRUPTIONS) or not error.text.startswith(_REFUSALS)
     return error.code in _OUTCOME_UNKNOWN

@@ -111,7 +111,7 @@ def test_nospace_alarm_refuses_writes_until_it_is_disarmed(client: Client) -> No
     assert client.alarms() == [Alarm(member_id, "nospace")]
     with pytest.raises(NoSpace) as caught:
         client.put("k", "v")
-    assert not caught.value.maybe_applied
+    assert caught.value.maybe_applied
     assert client.disarm(Alarm(member_id + 1, "nospace")) == []
     assert client.disarm() == [Alarm(member_id, "nospace")]
     client.put("k", "v")
