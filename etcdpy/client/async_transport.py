@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 import grpc.aio
+
+from etcdpy.client import forks
+from etcdpy.client.errors import Closed
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine
@@ -24,6 +28,8 @@ T = TypeVar("T")
 
 # With this text, `grpc.aio` reports a request that it could not send because the stream had already ended.
 _STREAM_ENDED_TEXT: Final = "Internal error from Core"
+# How long closing a client waits for the removal of lock keys whose tasks were cancelled.
+SHIELDED_WAIT_S: Final = 2.0
 
 
 class AsyncStream(Generic[Request, Response]):
@@ -33,6 +39,8 @@ class AsyncStream(Generic[Request, Response]):
         self._outgoing: asyncio.Queue[Request | None] = asyncio.Queue()
         self._is_cancelled = False
         self._call = method(self._requests(), metadata=metadata, timeout=timeout)
+        self._pid = os.getpid()
+        forks.running_calls.add(self._call)
 
     async def _requests(self) -> AsyncIterator[Request]:
         while (request := await self._outgoing.get()) is not None:
@@ -63,7 +71,7 @@ class AsyncStream(Generic[Request, Response]):
 
     def cancel(self) -> None:
         self._is_cancelled = True
-        self._call.cancel()
+        forks.cancel_call(self._call, self._pid)
         # If the call had already ended, grpcio's task still waits for the next request. None ends it.
         self._outgoing.put_nowait(None)
 
@@ -98,6 +106,13 @@ class AsyncTransport:
         self._methods: dict[tuple[Endpoint, Any], Any] = {}
         self._is_closed = False
         self._tasks: set[asyncio.Task[None]] = set()
+        self._shielded: set[asyncio.Task[None]] = set()
+        forks.register(self)
+
+    def after_fork(self) -> None:
+        """Leave the parent's channels and tasks alone."""
+        forks.abandon(*self._channels.values(), *self._tasks, *self._shielded)
+        self._channels, self._methods, self._tasks, self._shielded = {}, {}, set(), set()
 
     async def send(
         self,
@@ -108,7 +123,16 @@ class AsyncTransport:
         metadata: Metadata,
     ) -> Response:
         method = await self._method(endpoint, rpc, "unary_unary")
-        return cast("Response", await method(request, timeout=timeout, metadata=metadata))
+        try:
+            return cast("Response", await method(request, timeout=timeout, metadata=metadata))
+        except asyncio.CancelledError:
+            # `grpc.aio` raises this also when the channel is closed. The caller must learn that the request
+            # may have been sent, so raise what the blocking channels raise.
+            task = asyncio.current_task()
+            if not self._is_closed or (task is not None and task.cancelling()):
+                raise
+            empty = grpc.aio.Metadata()
+            raise grpc.aio.AioRpcError(grpc.StatusCode.CANCELLED, empty, empty, "Channel closed!") from None
 
     async def receive(
         self,
@@ -120,11 +144,14 @@ class AsyncTransport:
     ) -> AsyncIterator[Response]:
         method = await self._method(endpoint, rpc, "unary_stream")
         call = method(request, timeout=timeout, metadata=metadata)
+        pid = os.getpid()
+        forks.running_calls.add(call)
         try:
             async for response in call:
                 yield response
+                forks.check_owner(pid)
         finally:
-            call.cancel()
+            forks.cancel_call(call, pid)
 
     async def open_stream(
         self,
@@ -152,10 +179,38 @@ class AsyncTransport:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
+    async def run_shielded(self, coroutine: Coroutine[Any, Any, None], wait_s: float | None = None) -> None:
+        task = asyncio.create_task(coroutine, name="etcd-client-shielded")
+        self._shielded.add(task)
+        task.add_done_callback(self._forget_shielded)
+        await asyncio.wait([task], timeout=wait_s)
+        if task.cancelled():
+            raise Closed("the client is closed, or its tasks were cancelled")
+        if task.done():
+            task.result()
+
+    def _forget_shielded(self, task: asyncio.Task[None]) -> None:
+        self._shielded.discard(task)
+        if not task.cancelled():
+            task.exception()  # otherwise asyncio logs it if the caller has stopped waiting
+
+    async def finish_shielded(self) -> None:
+        """Wait a limited time for the coroutines of `run_shielded`."""
+        forks.reset_if_forked()
+        if self._shielded:
+            await asyncio.wait(self._shielded, timeout=SHIELDED_WAIT_S)
+
+    def start_callback(self, callback: Callable[[], object]) -> None:
+        asyncio.get_running_loop().call_soon(callback)
+
+    async def finish_callbacks(self) -> None:
+        await asyncio.sleep(0)
+
     async def close(self) -> None:
         """Cancel the background tasks and close all channels, which ends their calls."""
+        forks.reset_if_forked()
         self._is_closed = True
-        tasks = list(self._tasks)
+        tasks = [*self._tasks, *self._shielded]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -165,6 +220,7 @@ class AsyncTransport:
             await channel.close()
 
     async def _method(self, endpoint: Endpoint, rpc: Any, shape: str) -> Any:
+        forks.reset_if_forked()
         method = self._methods.get((endpoint, rpc))
         if method is None:
             make = getattr(await self._channel(endpoint), shape)
@@ -180,6 +236,7 @@ class AsyncTransport:
         channel = self._channels.get(endpoint)
         if channel is not None:
             return channel
+        forks.before_channel(is_async=True)
         # This reads files and, with `verify=False`, connects to the server, so it must not run on the loop.
         options, credentials = await asyncio.to_thread(self._settings.connection, endpoint)
         if self._is_closed:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, TypeVar
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from etcdpy.client.async_transport import AsyncTransport
 from etcdpy.client.auth import AuthCalls
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 LOCK_TTL_S: Final = 15
+_TIMEOUT_S: Final = 10.0
 
 
 class AllCalls(KvCalls, QueueCalls, AuthCalls, ClusterCalls):
@@ -52,7 +54,10 @@ class Client(AllCalls, SyncMixin):
         endpoints: one text, with commas between several endpoints, or a sequence of them; see
             `Settings.endpoints`.
         user, password, tls, timeout: see `Settings`.
-        settings: replaces all other arguments.
+        settings: has further settings. The other arguments are added to it.
+
+    Raises:
+        ValueError: an argument contradicts a value that was set in `settings`.
     """
 
     def __init__(
@@ -62,11 +67,16 @@ class Client(AllCalls, SyncMixin):
         user: str | None = None,
         password: str | None = None,
         tls: Tls | None = None,
-        timeout: float | None = 10.0,
+        timeout: float | None = _TIMEOUT_S,
         settings: Settings | None = None,
     ) -> None:
-        settings = settings or Settings(
-            endpoints=parse_endpoints(endpoints), user=user, password=password, tls=tls, timeout=timeout
+        settings = _merge_settings(
+            settings,
+            endpoints=endpoints,
+            user=user,
+            password=password,
+            tls=tls,
+            timeout=timeout,
         )
         self._transport = SyncTransport(settings)
         self._bind(Caller(settings, self._transport))
@@ -132,11 +142,16 @@ class AsyncClient(AllCalls, AsyncMixin):
         user: str | None = None,
         password: str | None = None,
         tls: Tls | None = None,
-        timeout: float | None = 10.0,
+        timeout: float | None = _TIMEOUT_S,
         settings: Settings | None = None,
     ) -> None:
-        settings = settings or Settings(
-            endpoints=parse_endpoints(endpoints), user=user, password=password, tls=tls, timeout=timeout
+        settings = _merge_settings(
+            settings,
+            endpoints=endpoints,
+            user=user,
+            password=password,
+            tls=tls,
+            timeout=timeout,
         )
         self._transport = AsyncTransport(settings)
         self._bind(Caller(settings, self._transport))
@@ -176,6 +191,7 @@ class AsyncClient(AllCalls, AsyncMixin):
 
     async def close(self) -> None:
         """End all calls and watches and close the connections."""
+        await self._transport.finish_shielded()
         self._close_streams()
         await self._transport.close()
 
@@ -186,3 +202,18 @@ class AsyncClient(AllCalls, AsyncMixin):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self.close()
+
+
+def _merge_settings(settings: Settings | None, **arguments: Any) -> Settings:
+    """Return the settings with the arguments that were passed. Raises ValueError."""
+    defaults = Settings()
+    settings = settings or defaults
+    # Compared by identity, so that an argument counts even if it equals its default.
+    omitted = {"endpoints": DEFAULT_ENDPOINT, "timeout": _TIMEOUT_S}
+    given = {name: value for name, value in arguments.items() if value is not omitted.get(name)}
+    if "endpoints" in given:
+        given["endpoints"] = parse_endpoints(given["endpoints"])
+    for name, value in given.items():
+        if getattr(settings, name) not in (value, getattr(defaults, name)):
+            raise ValueError(f"the argument `{name}` contradicts `settings.{name}`; pass only one of them")
+    return replace(settings, **given)

@@ -33,15 +33,16 @@ class BaseElection(QueueEntry):
     @sync_or_async
     async def proclaim(self, value: str | bytes) -> None:
         """Publish another value while this client leads. Raises NotHeld."""
-        self.check()
-        assert self._lease is not None
-        put = op.put(self._key, value, lease=self._lease.id)
+        claim = self._held_claim()
+        assert claim.lease is not None
+        put = op.put(claim.key, value, lease=claim.lease.id)
         if not (await self._client._run(op.txn(self.condition, put))).succeeded:
-            raise NotHeld(f"the key {self._key!r} is gone")
+            claim.is_owner = False
+            raise NotHeld(f"the key {claim.key!r} is gone")
 
     @sync_or_async
     async def resign(self) -> None:
-        """Resign as leader. Does nothing if this client is not the leader."""
+        """Resign as leader, or end a campaign, which then raises NotHeld. Does nothing otherwise."""
         await self._release()
 
     @sync_or_async

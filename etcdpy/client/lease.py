@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import time
+import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import grpc
 
-from etcdpy.client import rpcs
+from etcdpy.client import lease_stream, rpcs
 from etcdpy.client.base import Calls
-from etcdpy.client.errors import LeaseNotFound
-from etcdpy.client.lease_stream import TEXT_NOT_FOUND, LeaseHandle, LeaseStream
+from etcdpy.client.errors import Cancelled, ForkError, LeaseNotFound
+from etcdpy.client.lease_stream import TEXT_NOT_FOUND, WAIT_S_MAX, LeaseHandle, LeaseStream
 from etcdpy.client.op import SupportsLease, lease_id
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async, sync_or_async_resource
 from etcdpy.proto import rpc_pb2 as pb
@@ -55,36 +55,48 @@ class BaseLease:
         return self._handle.lease.ttl_s
 
     @property
-    def is_lost(self) -> bool:
-        """Whether the lease has expired, was revoked, or could not be renewed in time.
+    def is_held(self) -> bool:
+        """Whether the lease is neither lost nor released or revoked. `lease_stream` states the rule."""
+        return self._stream.is_held(self._handle)
 
-        Its keys are deleted then, or will be.
+    @property
+    def is_lost(self) -> bool:
+        """Whether the lease was not renewed in time, or was revoked other than through this object.
+
+        Its keys are deleted then, or will be. In a child process, the leases of the parent are lost.
         """
-        return self._handle.loss_error is not None
+        return self._stream.find_loss(self._handle) is not None
 
     def check(self) -> None:
         """Raise the reason if the lease is lost."""
-        if self._handle.loss_error is not None:
-            raise self._handle.loss_error
+        if (error := self._stream.find_loss(self._handle)) is not None:
+            raise error
 
     def on_lost(self, callback: Callable[[], object]) -> None:
         """Register a callback for the loss of the lease; if it is lost already, call it immediately.
 
-        It runs in the background thread or task, so it must be short and must not call the client. Use it to
-        set an event, for example.
+        With `Client`, each callback runs in a thread of its own. With `AsyncClient` it runs on the event loop
+        and must not block. Its exceptions are logged. It is not called after `release` or `revoke`.
         """
         with self._stream.lock:
-            if self._handle.loss_error is None:
+            if not self.is_lost:
                 self._handle.on_lost.append(callback)
                 return
         callback()
 
     @sync_or_async
     async def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait until the lease is lost. Return False if it is not within `timeout` seconds."""
+        """Wait until the lease is not held, at most `timeout` seconds. Return whether it is lost."""
         handle = self._handle
-        await handle.changed.wait_for(lambda: not handle.is_renewed, timeout)
-        return handle.loss_error is not None
+        end = math.inf if timeout is None else lease_stream.clock() + timeout
+        while self.is_held and (now := lease_stream.clock()) < end:
+            wait_s = min(end - now, handle.lease.deadline - now, WAIT_S_MAX)
+            await handle.changed.wait_for(lambda: not handle.is_renewed, max(wait_s, 0.0))
+        if not self.is_lost:
+            return False
+        self._stream.expire_if_due(self.id)
+        await self._stream.caller.transport.finish_callbacks()
+        return True
 
     @sync_or_async
     async def time_to_live(self, *, keys: bool = False) -> TimeToLive:
@@ -103,12 +115,16 @@ class BaseLease:
 
     async def _revoke(self) -> None:
         self._stream.remove(self._handle)
-        if self._handle.loss_error is not None:
+        error = self._stream.find_loss(self._handle)
+        # The server may still have a lease that was released, or whose renewals asyncio cancelled on exit.
+        may_exist = error is None or self._handle.is_released or isinstance(error, Cancelled)
+        if isinstance(error, ForkError) or not may_exist:
             return
         try:
-            await self._client._send(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self.id))
+            await self._client._revoke(self.id)
         except LeaseNotFound:
             pass  # it expired in the meantime
+        self._handle.is_revoked = True
 
 
 class Lease(BaseLease, SyncMixin):
@@ -154,14 +170,14 @@ class LeaseCalls(Calls):
         return await self._lease(ttl, id)
 
     async def _lease(self, ttl: int, id: int) -> Lease | AsyncLease:
-        granted_at = time.monotonic()
+        granted_at = lease_stream.clock()
         response = await self._send(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl, ID=id))
         return self._start_renewing(response.ID, response.TTL, granted_at)
 
     @sync_or_async_resource(Lease, AsyncLease)
     async def keep_alive(self, lease: SupportsLease | int) -> Lease | AsyncLease:
         """Renew an existing lease immediately, and from then on in the background. Raises LeaseNotFound."""
-        renewed_at = time.monotonic()
+        renewed_at = lease_stream.clock()
         ttl = await self._keep_alive_once(lease_id(lease))
         return self._start_renewing(lease_id(lease), ttl, renewed_at)
 
@@ -173,7 +189,12 @@ class LeaseCalls(Calls):
     @sync_or_async
     async def revoke(self, lease: SupportsLease | int) -> None:
         """Revoke a lease and delete its keys. Raises LeaseNotFound."""
-        await self._send(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease_id(lease)))
+        await self._revoke(lease_id(lease))
+
+    async def _revoke(self, lease: int) -> None:
+        # Another client can have our lock before the response arrives, so the lease counts as lost first.
+        self._lease_stream.mark_gone(lease)
+        await self._send(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease))
 
     @sync_or_async
     async def keep_alive_once(self, lease: SupportsLease | int) -> int:

@@ -1,22 +1,28 @@
-"""Keeps the client's leases alive over one stream: when to renew each lease and when it counts as lost.
+"""Keeps the client's leases alive over one stream, and decides whether a lease is held.
 
-A lease is renewed three times per TTL. It is lost when the server says that it does not exist, or when its
-TTL has passed on our clock, counted from the moment at which the last successful renewal was *sent*. The
-server cannot have started to count earlier, so a client never believes in a lease that the cluster has
-already expired.
+The rule, which locks and elections inherit: a lease is held until its TTL has passed on `clock`, counted from
+the moment at which the last confirmed renewal was *sent*. The server cannot have started to count earlier, so
+a client never believes in a lease that the cluster has expired. The lease is lost earlier if the server says
+that it does not exist, and it is never held in a child process. A lost lease stays lost.
+
+`LeaseStream.find_loss` applies the rule whenever it is called. It does not depend on the background
+coroutines, which only renew leases and wake those who wait.
 """
 
 from __future__ import annotations
 
+import os
+import sys
 import time
 from collections import deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
+from weakref import WeakValueDictionary
 
 import grpc
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import DeadlineExceeded, EtcdError, LeaseNotFound
+from etcdpy.client.errors import DeadlineExceeded, EtcdError, ForkError, LeaseNotFound
 from etcdpy.client.persistent_stream import PersistentStream
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -27,22 +33,34 @@ if TYPE_CHECKING:
     from etcdpy.client.transport import Condition
 
 RENEWALS_PER_TTL: Final = 3
+# Timers stand still while the machine is suspended, so waits for a time on `clock` are at most this long.
+WAIT_S_MAX: Final = 1.0
 # The server answers the renewal of an expired lease with this TTL or less.
 _TTL_GONE: Final = 0
 TEXT_NOT_FOUND: Final = "etcdserver: requested lease not found"
+# On Linux and macOS, `time.monotonic` stands still while the machine is suspended. These clocks do not.
+_CLOCK_ID: Final[int | None] = getattr(
+    time, "CLOCK_MONOTONIC" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None
+)
+
+
+def clock() -> float:
+    """Return seconds on a monotonic clock that also counts while the machine is suspended."""
+    return time.monotonic() if _CLOCK_ID is None else time.clock_gettime(_CLOCK_ID)
 
 
 @dataclass(slots=True, eq=False)
 class LeaseState:
-    """One lease that is kept alive. All times are on the monotonic clock."""
+    """One lease that is kept alive. All times are on `clock`."""
 
     id: int
     ttl_s: int = 0
     deadline: float = 0.0
     next_renewal: float = 0.0
-    renewals_sent: deque[float] = field(default_factory=deque)
-    """Send times of the renewals on this stream that have no response yet."""
+    pid: int = field(default_factory=os.getpid)
     handles: list[LeaseHandle] = field(default_factory=list)
+    claims: WeakValueDictionary[bytes, object] = field(default_factory=WeakValueDictionary)
+    """The lock and election keys that are in use with this lease, and their users."""
 
     def confirm(self, sent_at: float, ttl_s: int) -> None:
         """Record that the server has granted or renewed the lease by a request sent at `sent_at`."""
@@ -58,16 +76,27 @@ class LeaseHandle:
     lease: LeaseState
     changed: Condition
     is_renewed: bool = True
+    is_released: bool = False
+    """Whether its user has stopped the renewals."""
+    is_revoked: bool = False
+    """Whether its user has revoked the lease through this handle, which is no loss."""
     loss_error: EtcdError | None = None
+    """Read it through `LeaseStream.find_loss`."""
     on_lost: list[Callable[[], object]] = field(default_factory=list)
+    """The user's callbacks."""
+    on_end: list[Callable[[], None]] = field(default_factory=list)
+    """The client's own callbacks, called with the lock held when the renewals end for any reason."""
 
 
 class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]):
-    """Renews all leases of a client."""
+    """Renews all leases of a client, three times per TTL."""
 
     def __init__(self, caller: Caller) -> None:
         super().__init__(caller, rpcs.LEASE_KEEP_ALIVE, "lease")
         self._leases: dict[int, LeaseState] = {}
+        self._sent_at: dict[int, deque[float]] = {}
+        """By lease id, the send times of the renewals on this stream that have no response yet."""
+        self._last_response_at = 0.0
         self._is_timer_running = False
         self._changed = caller.transport.new_condition(self.lock)
         self._is_timer_woken = False
@@ -78,23 +107,56 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         """Keep a lease alive that was granted or renewed by a request sent at `granted_at`. Raises Closed."""
         with self.lock:
             self.ensure_running()
+            self.expire_if_due(lease_id)
             lease = self._leases.setdefault(lease_id, LeaseState(lease_id))
             lease.confirm(granted_at, ttl_s)
             handle = LeaseHandle(lease, self.caller.transport.new_condition(self.lock))
             lease.handles.append(handle)
             if not self._is_timer_running:
-                self._is_timer_running = True
                 self.caller.transport.run_in_background(self._run_timer(), "lease-timer")
+                self._is_timer_running = True
             self._wake_timer()
             return handle
+
+    def find_loss(self, handle: LeaseHandle) -> EtcdError | None:
+        """Return why the lease is lost, None if it is not. Takes no lock, so any thread may call it."""
+        if handle.loss_error is None:
+            lease = handle.lease
+            if lease.pid != os.getpid():
+                handle.loss_error = ForkError(f"lease {lease.id:x} belongs to the parent process")
+            elif clock() >= lease.deadline and not handle.is_revoked:
+                last_error = f": {self.last_error}" if self.last_error is not None else ""
+                text = f"lease {lease.id:x} was not renewed within its {lease.ttl_s} s{last_error}"
+                handle.loss_error = DeadlineExceeded(text, grpc.StatusCode.DEADLINE_EXCEEDED)
+        return handle.loss_error
+
+    def is_held(self, handle: LeaseHandle) -> bool:
+        """Return whether the lease is neither lost nor given up by its user. Any thread may call it."""
+        return self.find_loss(handle) is None and handle.is_renewed
+
+    def expire_if_due(self, lease_id: int) -> None:
+        """If the lease has just been lost, stop its renewals and notify its users."""
+        with self.lock:
+            lease = self._leases.get(lease_id)
+            if lease is not None and (error := next(filter(None, map(self.find_loss, lease.handles)), None)):
+                self._mark_lost(lease, error)
+
+    def mark_gone(self, lease_id: int) -> None:
+        """Record that the server does not have the lease, or is about to revoke it."""
+        with self.lock:
+            if (lease := self._leases.get(lease_id)) is not None:
+                self._mark_lost(lease, LeaseNotFound(TEXT_NOT_FOUND, grpc.StatusCode.NOT_FOUND))
 
     def remove(self, handle: LeaseHandle) -> None:
         """Stop renewing a lease, unless it has other handles."""
         with self.lock:
+            if handle.lease.pid != os.getpid():
+                return
+            self.expire_if_due(handle.lease.id)
             if not handle.is_renewed:
                 return
-            handle.is_renewed = False
-            handle.changed.notify()
+            handle.is_released = True
+            self._end_renewals(handle)
             handle.lease.handles.remove(handle)
             if not handle.lease.handles:
                 del self._leases[handle.lease.id]
@@ -107,46 +169,61 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         return bool(self._leases)
 
     def on_open(self) -> None:
-        now = time.monotonic()
+        self._sent_at.clear()
+        now = clock()
         for lease in self._leases.values():
-            lease.renewals_sent.clear()
-            self._renew(lease, now)
+            if now < lease.deadline:
+                self._renew(lease, now)
         self._wake_timer()
 
     def on_response(self, response: pb.LeaseKeepAliveResponse) -> None:
-        lease = self._leases.get(response.ID)
-        if lease is None:
-            return
         self.confirm_token()
-        sent_at = lease.renewals_sent.popleft() if lease.renewals_sent else None
+        self._last_response_at = clock()
+        times = self._sent_at.get(response.ID)
+        if times is None:
+            return
+        sent_at = times.popleft()
+        if not times:
+            del self._sent_at[response.ID]
+        self.expire_if_due(response.ID)  # a late response must not revive it
         if response.TTL <= _TTL_GONE:
-            self._mark_lost(lease, LeaseNotFound(TEXT_NOT_FOUND, grpc.StatusCode.NOT_FOUND))
-            self.close_if_idle()
-        elif sent_at is not None:
+            self.mark_gone(response.ID)
+        elif (lease := self._leases.get(response.ID)) is not None:
             lease.confirm(sent_at, response.TTL)
 
     def on_failure(self, error: EtcdError) -> None:
         for lease in list(self._leases.values()):
             self._mark_lost(lease, error)
 
+    def after_fork(self) -> None:
+        """Forget the parent's leases, without running their callbacks."""
+        super().after_fork()
+        self._leases, self._is_timer_running = {}, False
+
     # The timer.
 
     async def _run_timer(self) -> None:
         """Renew leases when they are due and mark expired ones as lost, until no lease is left."""
-        while (wait_s := self._renew_due_leases(time.monotonic())) is not None:
-            await self._changed.wait_for(lambda: self._is_timer_woken, wait_s)
+        try:
+            while (wait_s := self._renew_due_leases()) is not None:
+                await self._changed.wait_for(lambda: self._is_timer_woken, min(wait_s, WAIT_S_MAX))
+        except BaseException as error:
+            with self.lock:
+                self._is_timer_running = False
+                self.on_failure(self.background_error(error))
+            raise
 
-    def _renew_due_leases(self, now: float) -> float | None:
+    def _renew_due_leases(self) -> float | None:
         """Return the seconds until the next renewal or expiry, None if no lease is left."""
         with self.lock:
             self._is_timer_woken = False
+            now = clock()
             for lease in list(self._leases.values()):
-                if now >= lease.deadline:
-                    last_error = f": {self.last_error}" if self.last_error is not None else ""
-                    text = f"lease {lease.id:x} was not renewed within its {lease.ttl_s} s{last_error}"
-                    self._mark_lost(lease, DeadlineExceeded(text, grpc.StatusCode.DEADLINE_EXCEEDED))
-                elif now >= lease.next_renewal:
-                    self._renew(lease, now)
+                if now >= min(lease.next_renewal, lease.deadline):
+                    self.expire_if_due(lease.id)
+                    if lease.id in self._leases:
+                        self._leave_silent_member(lease, now)
+                        self._renew(lease, now)
             if not self._leases:
                 self._is_timer_running = False
                 self.close_if_idle()
@@ -154,10 +231,21 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
             times = (min(lease.next_renewal, lease.deadline) for lease in self._leases.values())
             return max(min(times) - now, 0.0)
 
+    def _leave_silent_member(self, lease: LeaseState, now: float) -> None:
+        """Move to the next endpoint if nothing has arrived since the previous renewal was sent.
+
+        A third of the TTL is left then. Pings would reveal a frozen member too late for short leases.
+        """
+        times = self._sent_at.get(lease.id)
+        if times is None or len(self.caller.endpoints) == 1:
+            return
+        if self._last_response_at < times[0] and now >= times[0] + lease.ttl_s / RENEWALS_PER_TTL:
+            self.reopen()
+
     def _renew(self, lease: LeaseState, now: float) -> None:
         lease.next_renewal = now + lease.ttl_s / RENEWALS_PER_TTL
         if self._stream is not None:
-            lease.renewals_sent.append(now)
+            self._sent_at.setdefault(lease.id, deque()).append(now)
             self.send(pb.LeaseKeepAliveRequest(ID=lease.id))
 
     def _wake_timer(self) -> None:
@@ -168,10 +256,17 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
     def _mark_lost(self, lease: LeaseState, error: EtcdError) -> None:
         self._leases.pop(lease.id, None)
         self._wake_timer()
+        self.close_if_idle()
         for handle in lease.handles:
-            handle.loss_error, handle.is_renewed = error, False
-            handle.changed.notify()
+            handle.loss_error = self.find_loss(handle) or error
         for handle in lease.handles:
+            self._end_renewals(handle)
             callbacks, handle.on_lost = handle.on_lost, []
             for callback in callbacks:
-                callback()
+                self.caller.transport.start_callback(callback)
+
+    def _end_renewals(self, handle: LeaseHandle) -> None:
+        handle.is_renewed = False
+        handle.changed.notify()
+        for callback in list(handle.on_end):
+            callback()

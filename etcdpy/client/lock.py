@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 class BaseLock(QueueEntry):
     """Common part of `Lock` and `AsyncLock`. A lock is held by one client, not by one thread or task.
 
-    A lock is lost when its lease is lost; `check` raises an error then. A write that must not happen after
-    the loss needs `condition` among the conditions of its transaction.
+    A lock is held only while its lease is held; otherwise `check` raises an error. A write that must not
+    happen after the loss needs `condition` among the conditions of its transaction.
     """
 
     @sync_or_async
@@ -25,15 +25,14 @@ class BaseLock(QueueEntry):
 
         Raises:
             LeaseNotFound, DeadlineExceeded: the lease was lost while waiting.
+            NotHeld: this object, or its lease, holds or awaits the lock already.
         """
         return await self._acquire(b"", self._client._caller.deadline(timeout))
 
     @sync_or_async
     async def release(self) -> None:
         """Release the lock. Raises NotHeld."""
-        if not self._is_owner:
-            self.check()
-        await self._release()
+        await self._withdraw(self._owned_claim() or self._held_claim())
 
 
 class Lock(BaseLock, SyncMixin):

@@ -12,27 +12,65 @@ is lost.
 
 from __future__ import annotations
 
+import os
 import time
-from typing import TYPE_CHECKING
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import compare, op, rpcs
-from etcdpy.client.errors import EtcdError, NotHeld
+from etcdpy.client.errors import Closed, CompactedError, EtcdError, NotHeld
 from etcdpy.client.keys import Key, as_bytes, prefix
 from etcdpy.client.lease import LeaseCalls
 from etcdpy.client.results import GetResult
+from etcdpy.client.retry import PAUSE_MAX_S, is_stream_interrupted
 from etcdpy.client.watch import WatchCalls
 
 if TYPE_CHECKING:
     from etcdpy.client.compare import Compare
     from etcdpy.client.lease import AsyncLease, Lease
+    from etcdpy.client.transport import Condition
+    from etcdpy.client.watch import BaseWatch
+
+# How long a cancelled task waits for the removal of its key, which then continues in the background.
+REMOVAL_WAIT_S: Final = 2.0
 
 
 class QueueCalls(WatchCalls, LeaseCalls):
     """The API groups that `QueueEntry` needs."""
 
 
+@dataclass(eq=False)
+class _Claim:
+    """One attempt to become the owner, from the request until its key is removed."""
+
+    changed: Condition
+    pid: int = field(default_factory=os.getpid)
+    lease: Lease | AsyncLease | None = None
+    key: bytes = b""
+    """Empty until the key may exist."""
+    revision: int = 0
+    watch: BaseWatch | None = None
+    is_writing: bool = False
+    is_owner: bool = False
+    is_withdrawn: bool = False
+    is_removed: bool = False
+
+    def check(self) -> None:
+        """Raise an error if the claim has ended, or if its lease is not held."""
+        if self.is_withdrawn:
+            raise NotHeld("the request was withdrawn while it was in the queue")
+        if self.lease is not None and not self.lease.is_held:
+            self.lease.check()
+            raise NotHeld(f"lease {self.lease.id:x} was released or revoked")
+
+    def interrupt(self) -> None:
+        """End the wait for the predecessor."""
+        if self.watch is not None:
+            self.watch._cancel()
+
+
 class QueueEntry:
-    """One client's entry in the queue for a name.
+    """One client's entry in the queue for a name. It serves one request at a time.
 
     Args:
         client: sends the requests.
@@ -43,18 +81,19 @@ class QueueEntry:
 
     def __init__(self, client: QueueCalls, name: Key, ttl: int, lease: Lease | AsyncLease | None) -> None:
         self._client = client
+        self._transport = client._caller.transport
         self._prefix = as_bytes(name) + b"/"
         self._ttl = ttl
         self._given_lease = lease
-        self._lease = lease
-        self._key = b""
+        self._lock = self._transport.new_lock()
+        self._claim: _Claim | None = None
         self._revision = 0
-        self._is_owner = False
 
     @property
     def key(self) -> bytes:
         """The key of this entry; empty while it is not in the queue."""
-        return self._key
+        claim = self._claim
+        return b"" if claim is None else claim.key
 
     @property
     def revision(self) -> int:
@@ -63,115 +102,238 @@ class QueueEntry:
 
     @property
     def is_held(self) -> bool:
-        """Whether this client is the owner, as far as its lease is known to be alive."""
-        return self._is_owner and self._lease is not None and not self._lease.is_lost
+        """Whether this client has become the owner, has not left, and its lease is held."""
+        claim = self._owned_claim()
+        return claim is not None and claim.lease is not None and claim.lease.is_held
 
     @property
     def condition(self) -> Compare:
         """A condition for transactions that must only succeed while this client is the owner."""
-        return compare.create_revision(self._key, "==", self._revision)
+        claim = self._owned_claim()
+        if claim is None or claim.pid != os.getpid():
+            return compare.create_revision(self._prefix, "==", -1)  # never true
+        return compare.create_revision(claim.key, "==", claim.revision)
 
     def check(self) -> None:
         """Raise an error unless this client is the owner."""
-        if self._is_owner and self._lease is not None:
-            self._lease.check()
-        if not self.is_held:
-            raise NotHeld(f"{self._prefix[:-1]!r} is not held")
+        self._held_claim()
 
-    # Coroutines for `BaseLock` and `BaseElection`.
+    # Methods for `BaseLock` and `BaseElection`.
+
+    def _owned_claim(self) -> _Claim | None:
+        """Return the claim if it has reached the head of the queue, even if its lease is lost."""
+        claim = self._claim
+        return claim if claim is not None and claim.is_owner else None
+
+    def _held_claim(self) -> _Claim:
+        """Return the claim. Raises an error unless this client is the owner."""
+        claim = self._owned_claim()
+        if claim is None:
+            raise NotHeld(f"{self._prefix[:-1]!r} is not held")
+        claim.check()
+        return claim
 
     async def _acquire(self, value: bytes, deadline: float | None) -> bool:
         """Wait until this client is the owner. After the deadline, leave the queue and return False."""
-        if self._key:
-            raise NotHeld(f"{self._prefix[:-1]!r} is held or requested already")
+        with self._lock:
+            if self._claim is not None and self._claim.pid == os.getpid():
+                raise NotHeld(
+                    f"{self._prefix[:-1]!r} is held or requested already through this object; release it "
+                    "first, and give each thread or task an object of its own"
+                )
+            claim = self._claim = _Claim(self._transport.new_condition(self._lock))
         try:
-            await self._enqueue(value)
-            while (predecessor := await self._predecessor()) is not None:
-                key, since = predecessor
-                if not await self._wait_deleted(key, since, deadline):
-                    await self._release()
-                    return False
-            await self._check_own_key()
+            if await self._wait_for_turn(claim, value, deadline):
+                claim.is_owner = True
+                return True
+            await self._withdraw(claim)
         except BaseException:
-            await self._release_after_failure()
+            await self._withdraw_after_failure(claim)
             raise
-        self._is_owner = True
+        return False
+
+    async def _release(self) -> None:
+        """Leave the queue, as the owner or not."""
+        if (claim := self._claim) is not None:
+            await self._withdraw(claim)
+
+    # Entering the queue.
+
+    async def _wait_for_turn(self, claim: _Claim, value: bytes, deadline: float | None) -> bool:
+        """Write our key and wait until it is the oldest. Return False at the deadline."""
+        if not await self._reserve_given_lease(claim, deadline):
+            return False
+        # If the write were cancelled, it could still be applied after the removal of its key.
+        await self._transport.run_shielded(self._enqueue(claim, value))
+        claim.check()
+        while (predecessor := await self._predecessor(claim)) is not None:
+            if not await self._wait_deleted(claim, *predecessor, deadline):
+                return False
+        own = (await self._client._run(op.get(claim.key))).kv
+        claim.check()
+        if own is None or own.create_revision != claim.revision:
+            raise NotHeld(f"the key {claim.key!r} was deleted while it was in the queue")
         return True
 
-    async def _enqueue(self, value: bytes) -> None:
-        if self._lease is None or self._lease.is_lost:
-            self._lease = self._given_lease or await self._client._lease(self._ttl, 0)
-        self._lease.check()
-        key = self._key = self._prefix + b"%x" % self._lease.id
-        # Only this client writes the key, and only if it does not exist, so the request can be repeated.
-        txn = op.txn(compare.missing(key), op.put(key, value, lease=self._lease.id), op.get(key))
-        response = await self._client._send(rpcs.TXN, txn.request, repeatable=True)
-        done = txn.parse(response)
-        found = done.results[0]
-        if isinstance(found, GetResult):
-            assert found.kv is not None, "the key exists, so the read returns it"
-            self._revision = found.kv.create_revision
-        else:
-            self._revision = done.header.revision
+    async def _reserve_given_lease(self, claim: _Claim, deadline: float | None) -> bool:
+        """Ensure that no other claim uses the same key, since both would count as the owner.
 
-    async def _predecessor(self) -> tuple[bytes, int] | None:
+        Return False if an earlier claim is still being removed at the deadline.
+        """
+        lease = claim.lease = self._given_lease
+        while lease is not None:
+            claim.check()
+            with lease._stream.lock:
+                other = lease._handle.lease.claims.setdefault(self._prefix, claim)
+                assert isinstance(other, _Claim), f"{other!r} is no claim"
+                if other is claim or other.is_removed:
+                    lease._handle.lease.claims[self._prefix] = claim
+                    break
+            if not other.is_withdrawn:
+                raise NotHeld(f"{self._prefix[:-1]!r} is held or requested already with lease {lease.id:x}")
+            if not await _wait_removed(other, _seconds_until(deadline)):
+                return False
+        return True
+
+    async def _enqueue(self, claim: _Claim, value: bytes) -> None:
+        """Write the key. If the claim is withdrawn meanwhile, remove the key afterwards."""
+        with self._lock:
+            claim.check()
+            claim.is_writing = True
+        try:
+            claim.lease = claim.lease or await self._client._lease(self._ttl, 0)
+            claim.check()
+            key = claim.key = self._prefix + b"%x" % claim.lease.id
+            # Only this client writes the key, and only if it does not exist, so the request can be repeated.
+            txn = op.txn(compare.missing(key), op.put(key, value, lease=claim.lease.id), op.get(key))
+            done = txn.parse(await self._client._send(rpcs.TXN, txn.request, repeatable=True))
+            found = done.results[0]
+            if isinstance(found, GetResult):
+                assert found.kv is not None, "the key exists, so the read returns it"
+                claim.revision = found.kv.create_revision
+            else:
+                claim.revision = done.header.revision
+        finally:
+            with self._lock:
+                claim.is_writing = False
+                is_withdrawn = claim.is_withdrawn
+                if not is_withdrawn and claim.revision:
+                    self._revision = claim.revision
+            if is_withdrawn:
+                await self._remove(claim)
+
+    async def _predecessor(self, claim: _Claim) -> tuple[bytes, int] | None:
         """Return the key before ours and the revision from which to watch it; None if we are first."""
         last = op.get(
             prefix(self._prefix),
             sort_by="create",
             descending=True,
             limit=1,
-            max_create_revision=self._revision - 1,
+            max_create_revision=claim.revision - 1,
             keys_only=True,
         )
         found = await self._client._run(last)
         return None if found.kv is None else (found.kv.key, found.header.revision + 1)
 
-    async def _wait_deleted(self, key: bytes, since: int, deadline: float | None) -> bool:
-        """Wait until a key is deleted; return False at the deadline. Raises an error if our lease is lost."""
-        assert self._lease is not None
-        watch = await self._client._watch(key, start_revision=since, only="delete")
-        self._lease.on_lost(watch._cancel)
+    async def _wait_deleted(self, claim: _Claim, key: bytes, since: int, deadline: float | None) -> bool:
+        """Wait until a key is deleted; return False at the deadline. Raises an error if the claim ends."""
+        assert claim.lease is not None
+        watch = claim.watch = await self._client._watch(key, start_revision=since, only="delete")
+        on_end = claim.lease._handle.on_end
+        on_end.append(claim.interrupt)
         try:
-            while True:
-                left = None if deadline is None else max(deadline - time.monotonic(), 0.0)
-                if (await watch._next_batch(left)).events:
-                    return True
+            claim.check()
+            while not (await watch._next_batch(_seconds_until(deadline))).events:
+                pass
         except TimeoutError:
             return False
+        except CompactedError:
+            pass  # the caller reads the queue again
         except EtcdError:
-            self._lease.check()
-            if watch.is_open or watch._state.error is None:
-                raise
-            # The history was compacted: read the queue again.
-            return True
+            claim.check()
+            raise
         finally:
+            on_end.remove(claim.interrupt)
             watch._cancel()
+        return True
 
-    async def _check_own_key(self) -> None:
-        """Raise an error if our key was deleted while we waited, for example because the lease expired."""
-        own = (await self._client._run(op.get(self._key))).kv
-        if own is None or own.create_revision != self._revision:
-            if self._lease is not None:
-                self._lease.check()
-            raise NotHeld(f"the key {self._key!r} was deleted while it was in the queue")
+    # Leaving the queue.
 
-    async def _release(self) -> None:
-        """Leave the queue, as the owner or not."""
-        lease, key, self._is_owner, self._key = self._lease, self._key, False, b""
-        if lease is None or not key:
+    async def _withdraw(self, claim: _Claim, wait_s: float | None = None) -> None:
+        """End a claim and remove its key. A child process leaves the key of its parent alone."""
+        with self._lock:
+            if self._claim is claim:
+                self._claim = None
+            if claim.is_withdrawn:
+                return
+            claim.is_withdrawn, is_writing = True, claim.is_writing
+        if claim.pid != os.getpid():
             return
-        if self._given_lease is None:
-            self._lease = None
-            await lease._revoke()  # this deletes the key
-        elif not lease.is_lost:
-            # Only this client writes the key, so a repeated deletion changes nothing.
-            await self._client._send(rpcs.DELETE_RANGE, op.delete(key).request, repeatable=True)
+        claim.interrupt()
+        if not is_writing:
+            await self._transport.run_shielded(self._remove(claim), wait_s)
+        elif wait_s is not None:
+            await _wait_removed(claim, wait_s)
 
-    async def _release_after_failure(self) -> None:
+    async def _withdraw_after_failure(self, claim: _Claim) -> None:
         try:
-            await self._release()
+            await self._withdraw(claim, REMOVAL_WAIT_S)
         except EtcdError:
-            # The first error is the one to report. The lease is not renewed any more and deletes the key when
-            # it expires.
-            self._key = b""
+            pass  # the first error is the one to report
+
+    async def _remove(self, claim: _Claim) -> None:
+        """Delete the key. After an error it expires with its own lease, or is deleted in the background."""
+        is_finished = True
+        try:
+            if claim.lease is not None and self._given_lease is None:
+                await claim.lease._revoke()  # this deletes the key
+            elif claim.lease is not None and claim.key:
+                is_finished = False
+                # Others may still renew a lease that we have lost, but its cluster is probably unreachable.
+                if not claim.lease.is_lost:
+                    await self._delete_key(claim)
+                    is_finished = True
+        finally:
+            if is_finished or self._client._caller.is_closed:
+                self._mark_removed(claim)
+            else:
+                self._transport.run_in_background(self._retry_deletion(claim), "unlock")
+
+    async def _retry_deletion(self, claim: _Claim) -> None:
+        """Delete a key that would otherwise block the queue for as long as its lease is renewed."""
+        assert claim.lease is not None
+        try:
+            while True:
+                try:
+                    return await self._delete_key(claim)
+                except EtcdError as error:
+                    is_temporary = is_stream_interrupted(error) and not isinstance(error, Closed)
+                    if not (is_temporary and claim.lease.is_held):
+                        return None
+                await self._transport.sleep(PAUSE_MAX_S)
+        finally:
+            self._mark_removed(claim)
+
+    async def _delete_key(self, claim: _Claim) -> None:
+        """Delete the key of this claim. A delayed request must not hit a later claim with the same lease."""
+        revision = claim.revision
+        if not revision:  # the write has failed, but may have been applied
+            found = (await self._client._run(op.get(claim.key))).kv
+            if found is None:
+                return
+            revision = found.create_revision
+        txn = op.txn(compare.create_revision(claim.key, "==", revision), op.delete(claim.key))
+        await self._client._send(rpcs.TXN, txn.request, repeatable=True, writes=True)
+
+    def _mark_removed(self, claim: _Claim) -> None:
+        with self._lock:
+            claim.is_removed = True
+            claim.changed.notify()
+
+
+async def _wait_removed(claim: _Claim, timeout: float | None) -> bool:
+    return await claim.changed.wait_for(lambda: claim.is_removed, timeout)
+
+
+def _seconds_until(deadline: float | None) -> float | None:
+    return None if deadline is None else max(deadline - time.monotonic(), 0.0)

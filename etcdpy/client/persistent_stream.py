@@ -6,15 +6,19 @@ needs and what a response means.
 
 from __future__ import annotations
 
+import asyncio
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 import grpc
 
-from etcdpy.client.errors import Closed, EtcdError, error_from_rpc
+from etcdpy.client import forks
+from etcdpy.client.errors import Cancelled, Closed, EtcdError, error_from_rpc
 from etcdpy.client.retry import AUTHENTICATIONS_MAX, is_stream_interrupted, is_token_refused
 
 if TYPE_CHECKING:
+    from contextlib import AbstractContextManager
+
     from google.protobuf.message import Message
 
     from etcdpy.client.caller import Caller
@@ -38,7 +42,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
 
     def __init__(self, caller: Caller, rpc: BidirectionalRpc[Request, Response], name: str) -> None:
         self.caller = caller
-        self.lock = caller.transport.new_lock()
+        self._lock = caller.transport.new_lock()
         self.last_error: EtcdError | None = None
         """The error that ended the last stream; None once the next one works."""
         self._rpc = rpc
@@ -48,6 +52,17 @@ class PersistentStream(ABC, Generic[Request, Response]):
         self._token = ""
         self._is_token_confirmed = False
         self._rejected_tokens = 0
+        forks.register(self)
+
+    @property
+    def lock(self) -> AbstractContextManager[object]:
+        """The lock for all state of the stream."""
+        forks.reset_if_forked()
+        return self._lock
+
+    def after_fork(self) -> None:
+        """Forget the parent's stream and its background coroutine. Subclasses drop what it has served."""
+        self._stream, self._is_running = None, False
 
     # Hooks for subclasses.
 
@@ -74,8 +89,8 @@ class PersistentStream(ABC, Generic[Request, Response]):
         if self.caller.is_closed:
             raise Closed("the client is closed")
         if not self._is_running:
-            self._is_running = True
             self.caller.transport.run_in_background(self._run(), self._name)
+            self._is_running = True
 
     def send(self, request: Request) -> None:
         """Send a request on the open stream. Without one nothing is sent, because `on_open` will send it."""
@@ -102,9 +117,14 @@ class PersistentStream(ABC, Generic[Request, Response]):
         if not self._can_authenticate():
             return False
         self._discard_token(self._token)
-        self._stream.cancel()
-        self._stream = None
+        self.reopen()
         return True
+
+    def reopen(self) -> None:
+        """Cancel the stream. The next one is opened at the next endpoint."""
+        if self._stream is not None:
+            self._stream.cancel()
+            self._stream = None
 
     def close_if_idle(self) -> None:
         """Close the stream if it is no longer needed."""
@@ -116,6 +136,13 @@ class PersistentStream(ABC, Generic[Request, Response]):
         with self.lock:
             self.on_failure(Closed("the client is closed"))
             self.close_if_idle()
+
+    def background_error(self, error: BaseException) -> EtcdError:
+        """Return the error for users after a background coroutine has ended with this exception."""
+        text = f"the client's {self._name} stream has failed: {error!r}"
+        if isinstance(error, asyncio.CancelledError):
+            return Cancelled(text, grpc.StatusCode.CANCELLED)
+        return EtcdError(text)
 
     def _can_authenticate(self) -> bool:
         return self.caller.settings.user is not None and self._rejected_tokens < AUTHENTICATIONS_MAX
@@ -129,7 +156,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
             # Users must not wait for a coroutine that has ended.
             with self.lock:
                 self._is_running = False
-                self.on_failure(EtcdError(f"the client's {self._name} stream has failed: {error!r}"))
+                self.on_failure(self.background_error(error))
             raise
 
     async def _run_streams(self) -> None:

@@ -5,12 +5,16 @@ Its coroutines never suspend; they block the calling thread instead. See `sync_a
 
 from __future__ import annotations
 
+import logging
+import os
 import queue
 import threading
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+import time
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 import grpc
 
+from etcdpy.client import forks
 from etcdpy.client.sync_async import run_sync
 
 if TYPE_CHECKING:
@@ -27,6 +31,9 @@ Request = TypeVar("Request", bound="Message")
 Response = TypeVar("Response", bound="Message")
 T = TypeVar("T")
 
+# `wait_lost` and `close` return after the callbacks, unless one takes longer than this.
+CALLBACK_WAIT_S: Final = 0.1
+
 
 class SyncStream(Generic[Request, Response]):
     """A blocking call with a stream of requests and a stream of responses."""
@@ -34,6 +41,7 @@ class SyncStream(Generic[Request, Response]):
     def __init__(self, method: Any, metadata: Metadata, timeout: float | None) -> None:
         self._outgoing: queue.SimpleQueue[Request | None] = queue.SimpleQueue()
         self._call = method(iter(self._outgoing.get, None), metadata=metadata, timeout=timeout)
+        forks.running_calls.add(self)
 
     def send(self, request: Request) -> None:
         self._outgoing.put(request)
@@ -46,6 +54,7 @@ class SyncStream(Generic[Request, Response]):
         self._call.cancel()
         # grpcio's thread still waits for the next request. None ends it.
         self._outgoing.put(None)
+        forks.running_calls.discard(self)
 
 
 class SyncCondition:
@@ -71,7 +80,17 @@ class SyncTransport:
         self._channels: dict[Endpoint, grpc.Channel] = {}
         self._methods: dict[tuple[Endpoint, Any], Any] = {}
         self._closing = threading.Event()
-        self._lock = threading.Lock()
+        self._lock = forks.new_lock()
+        self._callbacks: dict[threading.Thread, float] = {}
+        """The threads that run callbacks, and the time until which others wait for each."""
+        forks.register(self)
+
+    def after_fork(self) -> None:
+        """Leave the parent's channels alone. The next call opens a new one."""
+        forks.abandon(*self._channels.values())
+        self._channels, self._methods, self._callbacks = {}, {}, {}
+        if not self._closing.is_set():
+            self._closing = threading.Event()
 
     async def send(
         self,
@@ -93,11 +112,14 @@ class SyncTransport:
         metadata: Metadata,
     ) -> AsyncIterator[Response]:
         call = self._method(endpoint, rpc, "unary_stream")(request, timeout=timeout, metadata=metadata)
+        pid = os.getpid()
+        forks.running_calls.add(call)
         try:
             for response in call:
                 yield response
+                forks.check_owner(pid)
         finally:
-            call.cancel()
+            forks.cancel_call(call, pid)
 
     async def open_stream(
         self,
@@ -115,7 +137,7 @@ class SyncTransport:
         return job()
 
     def new_lock(self) -> AbstractContextManager[object]:
-        return threading.RLock()
+        return forks.new_lock()
 
     def new_condition(self, lock: AbstractContextManager[object]) -> SyncCondition:
         return SyncCondition(lock)
@@ -123,8 +145,34 @@ class SyncTransport:
     def run_in_background(self, coroutine: Coroutine[Any, Any, None], name: str) -> None:
         threading.Thread(target=run_sync, args=(coroutine,), name=f"etcd-client-{name}", daemon=True).start()
 
+    async def run_shielded(self, coroutine: Coroutine[Any, Any, None], wait_s: float | None = None) -> None:
+        await coroutine
+
+    def start_callback(self, callback: Callable[[], object]) -> None:
+        def run() -> None:
+            try:
+                callback()
+            except BaseException:
+                logging.getLogger("etcdpy.client").exception("exception in callback %r", callback)
+            finally:
+                self._callbacks.pop(thread, None)
+
+        thread = threading.Thread(target=run, name="etcd-client-callback", daemon=True)
+        self._callbacks[thread] = time.monotonic() + CALLBACK_WAIT_S
+        try:
+            thread.start()
+        except RuntimeError:  # the interpreter is shutting down, or has too many threads
+            run()
+
+    async def finish_callbacks(self) -> None:
+        for thread, deadline in self._callbacks.copy().items():
+            if thread.is_alive() and thread is not threading.current_thread():
+                thread.join(max(deadline - time.monotonic(), 0.0))
+
     def close(self) -> None:
         """Close all channels, which ends their calls."""
+        forks.reset_if_forked()
+        run_sync(self.finish_callbacks())
         self._closing.set()
         with self._lock:
             channels, self._channels = self._channels, {}
@@ -133,6 +181,7 @@ class SyncTransport:
             channel.close()
 
     def _method(self, endpoint: Endpoint, rpc: Any, shape: str) -> Any:
+        forks.reset_if_forked()
         method = self._methods.get((endpoint, rpc))
         if method is None:
             make = getattr(self._channel(endpoint), shape)
@@ -150,6 +199,7 @@ class SyncTransport:
             if channel is None:
                 if self._closing.is_set():
                     raise ValueError("closed")
+                forks.before_channel(is_async=False)
                 options, credentials = self._settings.connection(endpoint)
                 if credentials is None:
                     channel = grpc.insecure_channel(endpoint.target, options)

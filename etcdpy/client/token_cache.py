@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import grpc
 
+from etcdpy.client import forks
 from etcdpy.client.errors import AuthFailed, DeadlineExceeded, EtcdError, error_from_status
 
 if TYPE_CHECKING:
@@ -42,6 +43,11 @@ class TokenCache:
         self._changed = transport.new_condition(self._lock)
         self._value: str | None = None
         self._fetch: _Fetch | None = None
+        forks.register(self)
+
+    def after_fork(self) -> None:
+        """Forget a request of the parent, whose response never arrives here."""
+        self._fetch = None
 
     @property
     def has_token(self) -> bool:

@@ -101,6 +101,18 @@ class Transport(Protocol):
         """Run a coroutine in the background, in a thread or a task of its own."""
         ...
 
+    async def run_shielded(self, coroutine: Coroutine[Any, Any, None], wait_s: float | None = None) -> None:
+        """Run a coroutine that continues if the calling task is cancelled, or has waited for `wait_s`."""
+        ...
+
+    def start_callback(self, callback: Callable[[], object]) -> None:
+        """Run a user's callback apart from the client's own work, and log its exception."""
+        ...
+
+    async def finish_callbacks(self) -> None:
+        """Give the callbacks that were started a moment to return."""
+        ...
+
     def new_lock(self) -> AbstractContextManager[object]:
         """Return a lock for data that a background coroutine shares with other callers."""
         ...

@@ -25,6 +25,7 @@ from etcdpy.client.errors import (
     TEXT_PERMISSION_DENIED,
     CompactedError,
     EtcdError,
+    ForkError,
     WatchEnded,
     error_from_status,
 )
@@ -52,6 +53,8 @@ class ReceivedBatch:
 
     revision: int
     events: list[kv_pb2.Event]
+    is_in_order: bool = True
+    """False for a requested progress notification, which may have overtaken events."""
 
 
 class Stage(Enum):
@@ -160,6 +163,12 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         for watch in list(self._watches):
             self._end_watch(watch, error)
 
+    def after_fork(self) -> None:
+        super().after_fork()
+        for watch in self._watches:
+            watch.batches.clear()
+        self.on_failure(ForkError("the watch belongs to the parent process"))
+
     def on_response(self, response: pb.WatchResponse) -> None:
         if response.created:
             watch = self._next_created_watch()
@@ -258,7 +267,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         """
         for watch in self._watches:
             if watch.stage is Stage.OPEN:
-                self._deliver(watch, ReceivedBatch(revision, []))
+                self._deliver(watch, ReceivedBatch(revision, [], is_in_order=False))
 
     def _deliver(self, watch: WatchState, batch: ReceivedBatch) -> None:
         watch.batches.append(batch)

@@ -4,11 +4,13 @@ Both use a queue of keys with a common prefix. The oldest key holds the lock, or
 attached to a lease of its process, so that it disappears if the process dies. The commands do not use the
 server's Lock and Election services but create the same keys as etcd's client libraries, and so exclude and
 wait for those clients. `etcdpy.client.lock_queue` does the same for programs, but does not return the
-server's responses, which these commands print.
+server's responses, which these commands print. They hold the lock or the leadership only while the lease is
+held, and exit with an error as soon as it is lost.
 """
 
 from __future__ import annotations
 
+import functools
 import queue
 import signal
 import threading
@@ -21,7 +23,7 @@ from etcdpy.ctl import responses
 from etcdpy.ctl.client import go_error_text, open_client
 from etcdpy.ctl.key_ranges import prefix_end
 from etcdpy.ctl.streams import RenewedLease, ResumingWatch
-from etcdpy.ctl.watch import run_command
+from etcdpy.ctl.watch import POLL_SECONDS, run_command
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -96,14 +98,13 @@ class QueueEntry:
             raise CommandError("mutex: session is expired")
         return response
 
-    def release(self, timeout: float | None = None) -> None:
+    def release(self) -> None:
         """Delete our key, which releases the lock or resigns from the election."""
-        self._client.call(
-            rpcs.DELETE_RANGE,
-            pb.DeleteRangeRequest(key=self.key),
-            timeout=timeout,
-            no_timeout=timeout is None,
-        )
+        self._client.call(rpcs.DELETE_RANGE, pb.DeleteRangeRequest(key=self.key))
+
+    def withdraw(self) -> None:
+        """Revoke our lease, so that no key remains even if `acquire` is still writing it."""
+        self._client.call(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self._lease))
 
 
 def _wait_for_delete(client: CommandClient, key: bytes, revision: int) -> None:
@@ -121,7 +122,7 @@ def _wait_for_delete(client: CommandClient, key: bytes, revision: int) -> None:
 
 
 class BackgroundWork:
-    """Runs a function in a thread, and waits for its end, for a signal or for the loss of a lease."""
+    """Runs a function in a thread, and waits for its end or for a signal."""
 
     def __init__(self, work: Callable[[], object]) -> None:
         self._events: queue.SimpleQueue[str] = queue.SimpleQueue()
@@ -138,30 +139,51 @@ class BackgroundWork:
 
         threading.Thread(target=run, daemon=True).start()
 
-    def wait(self) -> str:
-        """Return the next event: `done`, `signal` or `lost`. Raises the CommandError of the function."""
+    def wait(self, check: Callable[[], None] = lambda: None) -> str:
+        """Return the next event, `done` or `signal`. Raises the CommandError of `work` or of `check`."""
         # Python runs signal handlers only between blocking calls, so each call has to be short.
         while True:
             try:
-                event = self._events.get(timeout=0.1)
+                event = self._events.get(timeout=POLL_SECONDS)
             except queue.Empty:
+                check()
                 continue
             if event == "done" and self._error is not None:
                 raise self._error
+            check()
             return event
 
-    def watch_lease(self, lease: RenewedLease) -> None:
-        """Add the event `lost` when the lease has ended."""
 
-        def wait() -> None:
-            lease.lost.wait()
-            self._events.put("lost")
+def _wait_for_turn(entry: QueueEntry, check: Callable[[], None]) -> BackgroundWork:
+    """Wait until the entry is the oldest. Raises CommandError after a signal, or if `check` does."""
+    work = BackgroundWork(entry.acquire)
+    if work.wait(check) == "signal":
+        entry.withdraw()
+        raise CommandError("context canceled")
+    return work
 
-        threading.Thread(target=wait, daemon=True).start()
+
+def _hold_until_signal(
+    client: CommandClient, entry: QueueEntry, work: BackgroundWork, check: Callable[[], None]
+) -> None:
+    """Print our key, wait for a signal and release. Raises CommandError if `check` does."""
+    response = entry.read()
+    check()
+    client.printer.show(responses.get(response, client.printer))
+    work.wait(check)
+    entry.release()
+
+
+def _check_lease(lease: RenewedLease, text: str) -> None:
+    if not lease.is_held():
+        raise CommandError(text)
 
 
 def lock(arguments: Sequence[str], options: Options) -> None:
-    """Acquire a lock and hold it while a command runs, or without a command until a signal arrives."""
+    """Acquire a lock and hold it while a command runs, or without a command until a signal arrives.
+
+    If the lock is lost, the command is terminated.
+    """
     if not arguments:
         text = "lock takes a lock name argument and an optional command to execute"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
@@ -169,25 +191,20 @@ def lock(arguments: Sequence[str], options: Options) -> None:
     seconds = options.number("ttl")
     lease = RenewedLease(client, seconds if seconds > 0 else DEFAULT_TTL_SECONDS)
     entry = QueueEntry(client, lease, arguments[0])
-    work = BackgroundWork(entry.acquire)
-    if work.wait() == "signal":
-        entry.release(client.command_timeout)
-        raise CommandError("context canceled")
-    if len(arguments) > 1:
-        variables = {
-            "ETCD_LOCK_KEY": entry.key.decode("utf-8", "surrogateescape"),
-            "ETCD_LOCK_REV": str(entry.header.revision),
-        }
-        code, failure = run_command(arguments[1:], variables)
-        entry.release(client.command_timeout)
-        if failure:
-            raise CommandError(failure, code or EXIT_ERROR)
+    check = functools.partial(_check_lease, lease, "session expired")
+    work = _wait_for_turn(entry, check)
+    if len(arguments) == 1:
+        _hold_until_signal(client, entry, work, check)
         return
-    client.printer.show(responses.get(entry.read(), client.printer))
-    work.watch_lease(lease)
-    if work.wait() == "lost":
-        raise CommandError("session expired")
-    entry.release(client.command_timeout)
+    variables = {
+        "ETCD_LOCK_KEY": entry.key.decode("utf-8", "surrogateescape"),
+        "ETCD_LOCK_REV": str(entry.header.revision),
+    }
+    code, failure = run_command(arguments[1:], variables, may_continue=lease.is_held)
+    check()
+    entry.release()
+    if failure:
+        raise CommandError(failure, code or EXIT_ERROR)
 
 
 def elect(arguments: Sequence[str], options: Options) -> None:
@@ -208,15 +225,8 @@ def elect(arguments: Sequence[str], options: Options) -> None:
         raise CommandError("proposal given but -l is set", EXIT_BAD_ARGUMENTS)
     lease = RenewedLease(client, DEFAULT_TTL_SECONDS)
     entry = QueueEntry(client, lease, arguments[0], arguments[1])
-    work = BackgroundWork(entry.acquire)
-    if work.wait() == "signal":
-        entry.release()
-        raise CommandError("context canceled")
-    client.printer.show(responses.get(entry.read(), client.printer))
-    work.watch_lease(lease)
-    if work.wait() == "lost":
-        raise CommandError("elect: session expired")
-    entry.release()
+    check = functools.partial(_check_lease, lease, "elect: session expired")
+    _hold_until_signal(client, entry, _wait_for_turn(entry, check), check)
 
 
 def _print_leaders(client: CommandClient, name: str) -> None:

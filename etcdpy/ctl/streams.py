@@ -7,7 +7,6 @@ is created again at the next endpoint and continues after the last revision that
 from __future__ import annotations
 
 import queue
-import threading
 import time
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -15,7 +14,7 @@ import grpc
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import DeadlineExceeded, EtcdError, LeaseNotFound, error_from_rpc
-from etcdpy.client.lease_stream import LeaseStream
+from etcdpy.client.lease_stream import RENEWALS_PER_TTL, LeaseStream, clock
 from etcdpy.client.retry import is_stream_interrupted
 from etcdpy.client.sync_async import iterate_sync, run_sync
 from etcdpy.commandline.errors import EXIT_BAD_CONNECTION, CommandError
@@ -101,8 +100,8 @@ def renewals(client: CommandClient, lease: int) -> Iterator[pb.LeaseKeepAliveRes
     # The first response contains the TTL. Like etcdctl, wait for it a second longer than for a connection.
     seconds = int(client.settings.dial_timeout) + 1
     with stream.lock:
-        handle = stream.add(lease, seconds, time.monotonic())
-        handle.on_lost.append(lambda: stream.responses.put(None))
+        handle = stream.add(lease, seconds, clock())
+        handle.on_end.append(lambda: stream.responses.put(None))
     yield from iter(stream.responses.get, None)
     error = handle.loss_error
     if error is not None and not isinstance(error, LeaseNotFound | DeadlineExceeded):
@@ -110,19 +109,21 @@ def renewals(client: CommandClient, lease: int) -> Iterator[pb.LeaseKeepAliveRes
 
 
 class RenewedLease:
-    """A new lease that is renewed in the background.
-
-    The event `lost` is set when the lease has ended.
-    """
+    """A new lease that is renewed in the background. Raises CommandError."""
 
     def __init__(self, client: CommandClient, seconds: int) -> None:
+        sent_at = clock()
         granted = client.call(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=seconds), no_timeout=True)
-        self.id = granted.ID
-        self.lost = threading.Event()
-        stream = LeaseStream(client.caller)
-        with stream.lock:
-            # The call may have waited for the cluster for longer than the TTL, so it counts from its end.
-            stream.add(granted.ID, granted.TTL, time.monotonic()).on_lost.append(self.lost.set)
+        self.id, ttl = granted.ID, granted.TTL
+        if clock() - sent_at > ttl / RENEWALS_PER_TTL:  # the call has waited for the cluster
+            sent_at = clock()
+            ttl = renew_once(client, self.id).TTL
+        self._stream = LeaseStream(client.caller)
+        self._handle = self._stream.add(self.id, ttl, sent_at)
+
+    def is_held(self) -> bool:
+        """Return whether the lease is held, by the rule of the client library."""
+        return self._stream.is_held(self._handle)
 
 
 class ResumingWatch:

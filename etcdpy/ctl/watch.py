@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import subprocess
 import sys
@@ -28,11 +29,15 @@ from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from etcdpy.ctl.client import CommandClient
 
 BAD_ARGUMENT_COUNT: Final = "bad number of arguments"
+# How often `lock` and `elect` check their lease.
+POLL_SECONDS: Final = 0.1
+# Time between SIGTERM and SIGKILL for a command that may not continue.
+TERMINATION_SECONDS: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,21 +199,37 @@ def _run_for_event(command: Sequence[str], revision: int, event: kv.Event) -> No
         os._exit(EXIT_ERROR)  # `sys.exit` would only end this thread
 
 
-def run_command(command: Sequence[str], variables: dict[str, str]) -> tuple[int, str]:
-    """Run a command with additional environment variables.
+def run_command(
+    command: Sequence[str], variables: dict[str, str], may_continue: Callable[[], bool] | None = None
+) -> tuple[int, str]:
+    """Run a command with additional environment variables; terminate it when `may_continue` returns False.
 
     Return its exit code, and the error text that Go's `os/exec` has for a failure.
     """
     # Do not pass on the variable that we set for our own gRPC library.
     environment = {name: value for name, value in os.environ.items() if (name, value) != flags.LIBRARY_LOG}
     try:
-        process = subprocess.run(command, env=environment | variables, stdin=subprocess.DEVNULL, check=False)
+        process = subprocess.Popen(command, env=environment | variables, stdin=subprocess.DEVNULL)
     except OSError as error:
         if "/" not in command[0]:
             return EXIT_ERROR, f"exec: {quote(command[0])}: executable file not found in $PATH"
         return EXIT_ERROR, f"fork/exec {command[0]}: {(error.strerror or '').lower()}"
+    _wait_for_exit(process, may_continue)
     if process.returncode < 0:
         import signal
 
         return EXIT_ERROR, f"signal: {(signal.strsignal(-process.returncode) or '').lower()}"
     return process.returncode, f"exit status {process.returncode}" if process.returncode else ""
+
+
+def _wait_for_exit(process: subprocess.Popen[bytes], may_continue: Callable[[], bool] | None) -> None:
+    try:
+        while process.poll() is None and (may_continue is None or may_continue()):
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(None if may_continue is None else POLL_SECONDS)
+        process.terminate()  # like `kill`, this does nothing after the exit
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(TERMINATION_SECONDS)
+    finally:
+        process.kill()
+        process.wait()
