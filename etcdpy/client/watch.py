@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import deque
 from typing import TYPE_CHECKING, Literal
 
 import grpc
@@ -35,16 +36,25 @@ class BaseWatch:
 
     Attributes:
         keys: the watched key or range.
-        revision: all changes up to this revision were delivered; a new watch from `revision + 1` continues
-            this one. 0 until it is known.
+        revision: the newest revision whose events were all returned, or that a progress notification has
+            reported. To continue with another watch, use `resume_revision`.
     """
 
     def __init__(self, stream: WatchStream, keys: Keys, request: pb.WatchCreateRequest) -> None:
         self.keys = keys
-        self.revision = max(request.start_revision - 1, 0)
+        self.revision = 0
+        self._resume_revision = 0
         self._stream = stream
         self._state = stream.add(request)
-        self._pending_events: list[Event] = []
+        self._pending_events: deque[Event] = deque()
+
+    @property
+    def resume_revision(self) -> int:
+        """The `start_revision` with which a new watch continues this one without losing an event.
+
+        If only some events of a transaction were returned, the new watch returns all of them again.
+        """
+        return self._resume_revision
 
     @property
     def is_open(self) -> bool:
@@ -57,7 +67,7 @@ class BaseWatch:
 
     @sync_or_async
     async def next_batch(self, timeout: float | None = None) -> Batch:
-        """Wait for the next events, which are those of whole revisions.
+        """Wait for the next events, up to the end of a revision.
 
         Raises:
             TimeoutError: no event arrived within `timeout` seconds.
@@ -92,33 +102,68 @@ class BaseWatch:
             )
         if state.error is not None and not state.was_created:
             raise state.error
-        if not state.batches:
-            self.revision = max(self.revision, state.next_revision - 1)
+        self._advance(state.start_revision - 1)
 
     async def _next_batch(self, timeout: float | None) -> Batch:
         deadline = None if timeout is None else time.monotonic() + timeout
-        state = self._state
-        while True:
-            received = self._stream.pop_batch(state)
-            if received is not None:
-                self.revision = max(self.revision, received.revision)
-                return Batch(received.revision, [event(one) for one in received.events])
-            if state.stage is Stage.ENDED:
-                raise state.error or Closed("the watch is closed")
-            left = None if deadline is None else max(deadline - time.monotonic(), 0.0)
-            if not await state.changed.wait_for(lambda: state.is_ready, left):
-                raise TimeoutError(f"no event of {self.keys!r} in {timeout} s")
+        while (batch := self._pop_batch()) is None:
+            await self._wait_ready(deadline, timeout)
+        return batch
 
     async def _next_event(self) -> Event | None:
         """Return the next event, None at the end."""
-        while not self._pending_events:
+        while (found := self._pop_event()) is None:
             try:
-                self._pending_events = (await self._next_batch(None)).events[::-1]
+                await self._wait_ready(None, None)
             except Closed:
                 if self._state.error is not None:
                     raise
                 return None
-        return self._pending_events.pop()
+        return found
+
+    async def _wait_ready(self, deadline: float | None, timeout: float | None) -> None:
+        """Wait until a batch has arrived or the watch has ended. Raises an error if nothing can follow."""
+        state = self._state
+        if state.stage is Stage.ENDED and not state.batches:
+            raise state.error or Closed("the watch is closed")
+        left = None if deadline is None else max(deadline - time.monotonic(), 0.0)
+        if not await state.changed.wait_for(lambda: state.is_ready or bool(self._pending_events), left):
+            raise TimeoutError(f"no event of {self.keys!r} in {timeout} s")
+
+    def _pop_batch(self) -> Batch | None:
+        """Return the events that an iteration has left over, or else the next batch that has arrived."""
+        with self._stream.lock:
+            if self._pending_events:
+                events, self._pending_events = list(self._pending_events), deque()
+                self._advance(events[-1].kv.mod_revision)
+                return Batch(events[-1].kv.mod_revision, events)
+            received = self._stream.pop_batch(self._state)
+            if received is None:
+                return None
+            self._advance(received.revision, is_in_order=received.is_in_order)
+        return Batch(received.revision, [event(one) for one in received.events])
+
+    def _pop_event(self) -> Event | None:
+        """Return the next event that has arrived. Its revision is complete only with its last event."""
+        with self._stream.lock:
+            pending = self._pending_events
+            while not pending:
+                received = self._stream.pop_batch(self._state)
+                if received is None:
+                    return None
+                pending.extend(event(one) for one in received.events)
+                if not pending:
+                    self._advance(received.revision, is_in_order=received.is_in_order)
+            found = pending.popleft()
+            self._advance(pending[0].kv.mod_revision - 1 if pending else found.kv.mod_revision)
+            return found
+
+    def _advance(self, revision: int, *, is_in_order: bool = True) -> None:
+        """Record that all events up to this revision were returned."""
+        # Revision 1 has no events, and 0 as a start revision would mean "from now on".
+        self.revision = max(self.revision, revision, 1)
+        if is_in_order:
+            self._resume_revision = max(self._resume_revision, revision + 1)
 
 
 class Watch(BaseWatch, SyncMixin):
