@@ -8,19 +8,74 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.client import AsyncClient, Client, prefix
+from etcdpy.client import AsyncClient, Client, lease_stream, prefix, retry
+from etcdpy.testing.servers import Servers
 from tests.client.blocking_adapter import BlockingAdapter
+from tests.client.lease_clock import LeaseClock
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from tests.support.server import Server
+    from etcdpy.testing.servers import Etcd
 
     Connect = Callable[..., Client]
 
 
+@pytest.fixture(scope="session")
+def candidate_servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
+    """Starts the server under test; etcdpy is forked, which takes a tenth of a second."""
+    kind = request.getfixturevalue("candidate")
+    with Servers(() if kind.name == "etcdpy" else kind.command) as servers:
+        yield servers
+
+
+@pytest.fixture(scope="module", params=["reference", "candidate"])
+def either_servers(request: pytest.FixtureRequest) -> Servers:
+    """Starts servers of one kind. Tests run twice: on real etcd, and on the candidate."""
+    if request.param == "reference":
+        return Servers(request.getfixturevalue("reference").command)
+    return request.getfixturevalue("candidate_servers")
+
+
+@pytest.fixture(scope="module")
+def either_server(either_servers: Servers) -> Iterator[Etcd]:
+    """One server for a module's tests. It starts faster than the general fixture of this name."""
+    with either_servers.single() as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def shared_server(candidate_servers: Servers) -> Iterator[Etcd]:
+    """One server under test for a module's tests."""
+    with candidate_servers.single() as server:
+        yield server
+
+
+@pytest.fixture
+def server(candidate_servers: Servers) -> Iterator[Etcd]:
+    """A new server under test, which the test may stop or pause."""
+    with candidate_servers.single() as server:
+        yield server
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> LeaseClock:
+    """The clock of all leases. Background timers notice a jump within milliseconds."""
+    clock = LeaseClock()
+    monkeypatch.setattr(lease_stream, "clock", clock)
+    monkeypatch.setattr(lease_stream, "WAIT_S_MAX", 0.005)
+    return clock
+
+
+@pytest.fixture
+def one_round(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Calls fail after they have tried each endpoint once, because the next pause exceeds their timeout."""
+    monkeypatch.setattr(retry, "PAUSE_MIN_S", 3600)
+    monkeypatch.setattr(retry, "PAUSE_MAX_S", 3600)
+
+
 @pytest.fixture(params=["sync", "asyncio"])
-def client(request: pytest.FixtureRequest, either_server: Server) -> Iterator[Client]:
+def client(request: pytest.FixtureRequest, either_server: Etcd) -> Iterator[Client]:
     """Either client with blocking calls, connected to an empty server of either kind."""
     with Client(either_server.endpoint) as sync_client:
         sync_client.delete(prefix(""))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from typing import TYPE_CHECKING, Any
 
 import grpc
@@ -20,13 +19,13 @@ from etcdpy.client import (
     PermissionDenied,
     prefix,
 )
-from tests.support.server import Server
+from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
+    from etcdpy.testing.servers import Etcd, Servers
     from tests.client.conftest import Connect
-    from tests.support.programs import Kind
 
 TTL_S = 1
 # The server removes expired tokens once a second.
@@ -34,21 +33,14 @@ EXPIRY_WAIT_S = TTL_S + 1.2
 TIMEOUT_S = 30.0
 
 
-def wait_until(condition: Callable[[], bool]) -> bool:
-    ticker = threading.Event()
-    return any(condition() or ticker.wait(0.01) for _ in range(int(TIMEOUT_S / 0.01)))
-
-
-@pytest.fixture(scope="module", params=["reference", "candidate"])
-def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    kind: Kind = request.getfixturevalue(request.param)
-    flags = (f"--auth-token-ttl={TTL_S}",)
-    with Server(kind, tmp_path_factory.mktemp(kind.name), flags) as server:
+@pytest.fixture(scope="module")
+def server(either_servers: Servers) -> Iterator[Etcd]:
+    with either_servers.single(f"--auth-token-ttl={TTL_S}", "--bcrypt-cost=4") as server:
         yield server
 
 
 @pytest.fixture
-def auth_server(server: Server) -> Iterator[Server]:
+def auth_server(server: Etcd) -> Iterator[Etcd]:
     """A server with auth enabled. root has all permissions; alice writes below `a/` and reads below `b/`."""
     with Client(server.endpoint) as client:
         client.delete(prefix(""))
@@ -70,7 +62,7 @@ def auth_server(server: Server) -> Iterator[Server]:
             client.role_delete(role)
 
 
-def test_users_and_roles_are_changed_and_listed(server: Server, connect: Connect) -> None:
+def test_users_and_roles_are_changed_and_listed(server: Etcd, connect: Connect) -> None:
     client = connect(server.endpoint)
     before = client.auth_status()
     assert before.enabled is False
@@ -109,13 +101,13 @@ def test_users_and_roles_are_changed_and_listed(server: Server, connect: Connect
     ],
     ids=range(5),
 )
-def test_invalid_auth_requests_are_refused(server: Server, connect: Connect, call: object, text: str) -> None:
+def test_invalid_auth_requests_are_refused(server: Etcd, connect: Connect, call: object, text: str) -> None:
     with pytest.raises(EtcdError) as caught:
         call(connect(server.endpoint))  # type: ignore[operator]
     assert (caught.value.text, caught.value.maybe_applied) == (text, False)
 
 
-def test_user_is_limited_to_its_permissions(auth_server: Server, connect: Connect) -> None:
+def test_user_is_limited_to_its_permissions(auth_server: Etcd, connect: Connect) -> None:
     alice = connect(auth_server.endpoint, user="alice", password="wonder")
     alice.put("a/1", "x")
     assert [kv.key for kv in alice.get(prefix("a/"))] == [b"a/1"]
@@ -131,7 +123,7 @@ def test_user_is_limited_to_its_permissions(auth_server: Server, connect: Connec
 
 @pytest.mark.parametrize(("user", "password"), [("alice", "wrong"), ("nobody", "x")])
 def test_wrong_password_or_user_is_refused(
-    auth_server: Server, connect: Connect, user: str, password: str
+    auth_server: Etcd, connect: Connect, user: str, password: str
 ) -> None:
     client = connect(auth_server.endpoint, user=user, password=password)
     for call in (lambda: client.get("a/1"), lambda: client.put("a/1", "x")):
@@ -142,13 +134,13 @@ def test_wrong_password_or_user_is_refused(
         assert not caught.value.maybe_applied
 
 
-def test_call_without_a_user_is_refused(auth_server: Server, connect: Connect) -> None:
+def test_call_without_a_user_is_refused(auth_server: Etcd, connect: Connect) -> None:
     with pytest.raises(InvalidArgument, match=r"^etcdserver: user name is empty$"):
         connect(auth_server.endpoint).put("a/1", "x")
 
 
 def test_credentials_are_used_after_auth_is_enabled(
-    server: Server, connect: Connect, request: pytest.FixtureRequest
+    server: Etcd, connect: Connect, request: pytest.FixtureRequest
 ) -> None:
     client = connect(server.endpoint, user="alice", password="wonder")
     client.put("c", "x")
@@ -158,7 +150,7 @@ def test_credentials_are_used_after_auth_is_enabled(
         client.put("c", "x")
 
 
-def test_expired_token_is_renewed_and_the_call_is_applied_once(auth_server: Server) -> None:
+def test_expired_token_is_renewed_and_the_call_is_applied_once(auth_server: Etcd) -> None:
     alice = {"user": "alice", "password": "wonder"}
 
     async def scenario() -> None:
@@ -181,7 +173,7 @@ def test_expired_token_is_renewed_and_the_call_is_applied_once(auth_server: Serv
 
 
 def test_token_lost_in_a_restart_is_renewed_unless_the_password_changed(
-    auth_server: Server, connect: Connect
+    auth_server: Etcd, connect: Connect
 ) -> None:
     client = connect(auth_server.endpoint, user="alice", password="wonder")
     before = client.put("a/1", "x").header.revision
@@ -195,7 +187,7 @@ def test_token_lost_in_a_restart_is_renewed_unless_the_password_changed(
     assert again.put("a/1", "z").header.revision == before + 2
 
 
-def test_changed_permissions_apply_immediately(auth_server: Server, connect: Connect) -> None:
+def test_changed_permissions_apply_immediately(auth_server: Etcd, connect: Connect) -> None:
     """The token is older than the permissions. Servers refuse its revision or apply the new permissions."""
     client = connect(auth_server.endpoint, user="alice", password="wonder")
     with pytest.raises(PermissionDenied):
@@ -215,7 +207,7 @@ def was_renewed(lease: Any, deadline: float) -> bool:
     return bool(lease._handle.lease.deadline > deadline)
 
 
-def test_watches_and_leases_continue_after_their_token_is_lost(auth_server: Server) -> None:
+def test_watches_and_leases_continue_after_their_token_is_lost(auth_server: Etcd) -> None:
     alice = {"user": "alice", "password": "wonder"}
     with (
         Client(auth_server.endpoint, **alice) as client,
@@ -232,11 +224,11 @@ def test_watches_and_leases_continue_after_their_token_is_lost(auth_server: Serv
         with other.watch(prefix("a/")) as second_watch:
             client.put("a/2", "3")
             assert second_watch.next_batch(TIMEOUT_S).events[0].value == b"3"
-        assert wait_until(lambda: was_renewed(lease, deadline))
+        eventually(lambda: was_renewed(lease, deadline))
         assert client.get("a/held").value == b"1"
 
 
-def test_async_calls_and_streams_continue_after_their_token_is_lost(auth_server: Server) -> None:
+def test_async_calls_and_streams_continue_after_their_token_is_lost(auth_server: Etcd) -> None:
     """Concurrent calls that fail because of the token are all retried, and each is applied once."""
 
     async def scenario() -> None:
@@ -254,12 +246,12 @@ def test_async_calls_and_streams_continue_after_their_token_is_lost(auth_server:
             assert [kv.version for kv in kvs] == [1] * 51
             await client.put("a/held", "2", lease=lease)
             assert (await watch.next_batch(TIMEOUT_S)).events[0].value == b"2"
-            assert await asyncio.to_thread(wait_until, lambda: was_renewed(lease, deadline))
+            await wait_until(lambda: was_renewed(lease, deadline))
 
     asyncio.run(scenario())
 
 
-def test_watch_without_permission_is_refused(auth_server: Server) -> None:
+def test_watch_without_permission_is_refused(auth_server: Etcd) -> None:
     with Client(auth_server.endpoint, user="alice", password="wonder") as client:
         with pytest.raises(EtcdError, match="permission denied"):
             client.watch("c")

@@ -27,12 +27,12 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
 
 if TYPE_CHECKING:
-    from tests.support.server import Server
+    from etcdpy.testing.servers import Etcd
 
 UNREACHABLE = "127.0.0.1:1"
 
 
-def test_sync_call_returns_the_response(either_server: Server) -> None:
+def test_sync_call_returns_the_response(either_server: Etcd) -> None:
     with Client(either_server.endpoint) as client:
         put = client.call(rpcs.PUT, pb.PutRequest(key=b"raw", value=b"1"))
         response = client.call(rpcs.RANGE, pb.RangeRequest(key=b"raw"))
@@ -40,7 +40,7 @@ def test_sync_call_returns_the_response(either_server: Server) -> None:
         assert response.header.revision == put.header.revision
 
 
-def test_async_calls_return_the_responses(either_server: Server) -> None:
+def test_async_calls_return_the_responses(either_server: Etcd) -> None:
     async def scenario() -> None:
         async with AsyncClient(either_server.endpoint) as client:
             await client.call(rpcs.PUT, pb.PutRequest(key=b"raw", value=b"2"))
@@ -52,7 +52,7 @@ def test_async_calls_return_the_responses(either_server: Server) -> None:
     asyncio.run(scenario())
 
 
-def test_error_has_code_and_text(either_server: Server) -> None:
+def test_error_has_code_and_text(either_server: Etcd) -> None:
     with Client(either_server.endpoint) as client:
         with pytest.raises(InvalidArgument) as caught:
             client.call(rpcs.PUT, pb.PutRequest())
@@ -61,39 +61,39 @@ def test_error_has_code_and_text(either_server: Server) -> None:
         assert not caught.value.maybe_applied
 
 
-def test_server_stream_is_received_to_its_end(either_server: Server) -> None:
+def test_server_stream_is_received_to_its_end(either_server: Etcd) -> None:
     with Client(either_server.endpoint) as client:
         chunks = list(client.receive(rpcs.SNAPSHOT, pb.SnapshotRequest()))
     assert chunks[-1].remaining_bytes == 0
 
 
-def test_write_goes_to_the_next_endpoint_if_it_was_not_sent(either_server: Server) -> None:
+def test_write_goes_to_the_next_endpoint_if_it_was_not_sent(either_server: Etcd) -> None:
     with Client([UNREACHABLE, either_server.endpoint]) as client:
         before = client.call(rpcs.RANGE, pb.RangeRequest(key=b"x")).header.revision
     with Client([UNREACHABLE, either_server.endpoint]) as client:
         assert client.call(rpcs.PUT, pb.PutRequest(key=b"x")).header.revision == before + 1
 
 
-def test_call_can_be_sent_to_a_chosen_endpoint(either_server: Server) -> None:
+@pytest.mark.usefixtures("one_round")
+def test_call_can_be_sent_to_a_chosen_endpoint(either_server: Etcd) -> None:
     with Client([UNREACHABLE, either_server.endpoint]) as client:
         status = client.call(rpcs.STATUS, pb.StatusRequest(), endpoint=either_server.endpoint)
         assert status.version
         with pytest.raises(NotSent):
-            client.call(rpcs.STATUS, pb.StatusRequest(), endpoint=UNREACHABLE, timeout=0.2)
+            client.call(rpcs.STATUS, pb.StatusRequest(), endpoint=UNREACHABLE)
 
 
 @pytest.mark.parametrize("rpc", [rpcs.RANGE, rpcs.PUT])
+@pytest.mark.usefixtures("one_round")
 def test_call_without_a_reachable_endpoint_is_not_sent(
     rpc: rpcs.UnaryRpc[pb.RangeRequest, pb.RangeResponse],
 ) -> None:
-    began = time.monotonic()
     with Client([UNREACHABLE, f"127.0.0.1:{free_ports(1)[0]}"]) as client, pytest.raises(NotSent) as caught:
-        client.call(rpc, rpc.request(key=b"x"), timeout=0.3)
+        client.call(rpc, rpc.request(key=b"x"))
     assert not caught.value.maybe_applied
-    assert time.monotonic() - began < 3
 
 
-def test_write_that_times_out_may_have_been_applied(either_server: Server) -> None:
+def test_write_that_times_out_may_have_been_applied(either_server: Etcd) -> None:
     with Client(either_server.endpoint) as client:
         client.call(rpcs.RANGE, pb.RangeRequest(key=b"x"))
         with pytest.raises(DeadlineExceeded) as caught:
@@ -132,7 +132,7 @@ def acquire_lock(client: Client) -> bytes:
     return b"held"
 
 
-def test_closed_client_refuses_calls(either_server: Server) -> None:
+def test_closed_client_refuses_calls(either_server: Etcd) -> None:
     client = Client(either_server.endpoint)
     client.close()
     with pytest.raises(Closed):

@@ -7,34 +7,18 @@ import gc
 import threading
 from typing import TYPE_CHECKING
 
-import pytest
-
 from etcdpy.client import AsyncClient, Client
 from etcdpy.client.async_transport import AsyncCondition
-from tests.support.server import Server
+from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
-
-    from tests.support.programs import Kind
+    from etcdpy.testing.servers import Etcd
 
 TIMEOUT_S = 30.0
 INTERRUPTIONS = 2
 
 
-@pytest.fixture
-def server(candidate: Kind, tmp_path: Path) -> Iterator[Server]:
-    with Server(candidate, tmp_path) as server:
-        yield server
-
-
-def wait_until(condition: Callable[[], bool]) -> bool:
-    ticker = threading.Event()
-    return any(condition() or ticker.wait(0.01) for _ in range(int(TIMEOUT_S / 0.01)))
-
-
-def test_closed_client_leaves_no_thread(server: Server) -> None:
+def test_closed_client_leaves_no_thread(server: Etcd) -> None:
     before = threading.active_count()
     with Client(server.endpoint) as client, client.watch("k") as watch, client.lease(60):
         for number in range(1 + INTERRUPTIONS):
@@ -42,10 +26,10 @@ def test_closed_client_leaves_no_thread(server: Server) -> None:
             assert watch.next_batch(TIMEOUT_S).events[-1].value == b"%d" % number
             if number < INTERRUPTIONS:
                 server.restart()
-    assert wait_until(lambda: threading.active_count() <= before)
+    eventually(lambda: threading.active_count() <= before)
 
 
-def test_closed_client_leaves_no_task(server: Server) -> None:
+def test_closed_client_leaves_no_task(server: Etcd) -> None:
     reported: list[str] = []
 
     async def scenario() -> None:
@@ -59,9 +43,7 @@ def test_closed_client_leaves_no_task(server: Server) -> None:
                 assert (await watch.next_batch(TIMEOUT_S)).events[-1].value == b"%d" % number
                 if number < INTERRUPTIONS:
                     await asyncio.to_thread(server.restart)
-        async with asyncio.timeout(TIMEOUT_S):
-            while len(asyncio.all_tasks()) > 1:
-                await asyncio.sleep(0.01)
+        await wait_until(lambda: len(asyncio.all_tasks()) == 1)
 
     asyncio.run(scenario())
     gc.collect()

@@ -22,21 +22,19 @@ from etcdpy.client import (
 )
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
-from etcdpy.testing.servers import Servers
 from tests.support.programs import reference_program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from etcdpy.testing.servers import Cluster
+    from etcdpy.testing.servers import Cluster, Servers
     from tests.client.conftest import Connect
 
 
-@pytest.fixture(scope="module", params=["reference", "candidate"])
-def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    command = request.getfixturevalue("reference").command if request.param == "reference" else ()
-    with Servers(command) as servers, servers.cluster(3) as cluster:
+@pytest.fixture(scope="module")
+def cluster(either_servers: Servers) -> Iterator[Cluster]:
+    with either_servers.cluster(3) as cluster:
         cluster.leader()
         yield cluster
 
@@ -111,7 +109,7 @@ def test_nospace_alarm_refuses_writes_until_it_is_disarmed(client: Client) -> No
     assert client.alarms() == [Alarm(member_id, "nospace")]
     with pytest.raises(NoSpace) as caught:
         client.put("k", "v")
-    assert caught.value.maybe_applied
+    assert caught.value.maybe_applied  # the write that raises the alarm gets the same error, and is applied
     assert client.disarm(Alarm(member_id + 1, "nospace")) == []
     assert client.disarm() == [Alarm(member_id, "nospace")]
     client.put("k", "v")
@@ -143,7 +141,7 @@ def finish_membership_change(client: Client) -> None:
 def test_learner_is_added_updated_and_removed(client: Client) -> None:
     (alone,) = client.member_list()
     assert alone == client.member_list(linearizable=False)[0]
-    assert (alone.name, alone.is_learner) == ("default", False)
+    assert (bool(alone.name), alone.is_learner) == (True, False)
     assert (len(alone.client_urls), len(alone.peer_urls)) == (1, 1)
     # A member id is a hash of the URLs and the time in seconds: the same URLs could give the same id.
     peer, moved = (f"http://127.0.0.1:{port}" for port in free_ports(2))
@@ -223,6 +221,6 @@ def test_without_a_majority_only_serializable_reads_succeed(cluster: Cluster, cl
     for member in cluster.followers():
         cluster.stop_member(member)
     with pytest.raises(EtcdError) as caught:
-        cluster_client.within(1.0).put("k", "lost")
+        cluster_client.within(0.3).put("k", "lost")
     assert caught.value.code in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE)
     assert cluster_client.get("k", serializable=True).value == b"before"

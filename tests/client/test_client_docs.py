@@ -13,12 +13,12 @@ from etcdpy.client import Client, compare, keys, op, prefix
 if TYPE_CHECKING:
     from types import ModuleType
 
-    from tests.support.server import Server
+    from etcdpy.testing.servers import Etcd
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "client.md"
 
 
-def test_examples_of_the_page_run(either_server: Server) -> None:
+def test_examples_of_the_page_run(either_server: Etcd) -> None:
     with Client(either_server.endpoint) as client:
         client.delete(prefix(""))
     parser = doctest.DocTestParser()

@@ -5,16 +5,11 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING
 
-import pytest
-
 from etcdpy.client import Client, EtcdError, prefix
-from etcdpy.testing.cluster import Cluster
-from tests.support.server import Server
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.support.programs import Kind
+    from etcdpy.testing.servers import Servers
 
 KILLS = 3
 TIMEOUT_S = 30.0
@@ -51,17 +46,14 @@ class Writer:
 
 def check_history(seen: list[bytes], writer: Writer) -> None:
     assert len(set(seen)) == len(seen), "a value was written twice"
-    assert [value for value in seen if value not in set(writer.unknown)] == writer.acknowledged
+    unknown = set(writer.unknown)
+    assert [value for value in seen if value not in unknown] == writer.acknowledged
     assert set(seen) <= {*writer.acknowledged, *writer.unknown}
 
 
 def wait_for_writes(writer: Writer, count: int = 20) -> None:
-    goal, ticker = len(writer.acknowledged) + count, threading.Event()
-    for _ in range(int(TIMEOUT_S / 0.01)):
-        if len(writer.acknowledged) >= goal:
-            return
-        ticker.wait(0.01)
-    raise AssertionError(f"writes have stopped after {len(writer.acknowledged)}")
+    goal = len(writer.acknowledged) + count
+    eventually(lambda: len(writer.acknowledged) >= goal)
 
 
 def read_history(client: Client, start_revision: int, last: bytes) -> list[bytes]:
@@ -72,12 +64,8 @@ def read_history(client: Client, start_revision: int, last: bytes) -> list[bytes
     return seen
 
 
-@pytest.mark.parametrize("kind_name", ["candidate", "reference"])
-def test_watch_and_writes_are_exact_while_the_server_is_killed(
-    kind_name: str, reference: Kind, candidate: Kind, tmp_path: Path
-) -> None:
-    kind = candidate if kind_name == "candidate" else reference
-    with Server(kind, tmp_path) as server, Client(server.endpoint) as client:
+def test_watch_and_writes_are_exact_while_the_server_is_killed(either_servers: Servers) -> None:
+    with either_servers.single() as server, Client(server.endpoint) as client:
         first = client.get("w/key").header.revision + 1
         with client.watch(prefix("w/")) as watch, client.lease(60) as lease:
             writer = Writer(client)
@@ -97,10 +85,11 @@ def test_watch_and_writes_are_exact_while_the_server_is_killed(
         assert read_history(client, first, b"end")[:-1] == seen
 
 
-def test_watch_and_writes_are_exact_while_members_are_killed(tmp_path: Path) -> None:
-    with Cluster(tmp_path) as cluster, Client(cluster.endpoints) as client:
+def test_watch_and_writes_are_exact_while_members_are_killed(candidate_servers: Servers) -> None:
+    # A write that was forwarded to a killed leader gets no response, so the writer has a short timeout.
+    with candidate_servers.cluster(3) as cluster, Client(cluster.endpoints) as client:
         with client.watch(prefix("w/")) as watch:
-            writer = Writer(client)
+            writer = Writer(client.within(0.5))
             for member in cluster.members[:2]:
                 wait_for_writes(writer)
                 cluster.kill(member)

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from typing import TYPE_CHECKING
 
 import pytest
 
 from etcdpy.client import AsyncClient, Client, LeaseExists, LeaseNotFound
+from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:
-    from tests.support.server import Server
+    from etcdpy.testing.servers import Etcd
+    from tests.client.lease_clock import LeaseClock
 
 TIMEOUT_S = 10.0
 
@@ -37,25 +38,27 @@ def test_lease_is_granted_renewed_and_revoked(client: Client) -> None:
             call(lease)
 
 
-def test_lease_is_renewed_until_its_block_ends(either_server: Server) -> None:
+def test_lease_is_renewed_until_its_block_ends(either_server: Etcd, clock: LeaseClock) -> None:
     with Client(either_server.endpoint) as client:
-        with client.lease(1) as lease:
+        with client.lease(60) as lease:
             client.put("kept", "1", lease=lease)
-            time.sleep(lease.ttl + 1.2)
+            for _ in range(4):
+                eventually(clock.advance_to_renewal(lease))
             assert client.get("kept").value == b"1"
             assert not lease.is_lost
             lease.check()
         assert client.get("kept").kv is None
-        assert not lease.is_lost
+        assert (lease.is_lost, lease.is_held) == (False, False)
 
 
-def test_loss_of_a_lease_runs_its_callbacks(either_server: Server) -> None:
-    with Client(either_server.endpoint) as client:
-        lease = client.lease(1)
+def test_loss_of_a_lease_runs_its_callbacks(either_server: Etcd, clock: LeaseClock) -> None:
+    with Client(either_server.endpoint) as client, Client(either_server.endpoint) as other:
+        lease = client.lease(60)
         notified = threading.Event()
         lease.on_lost(notified.set)
         assert not lease.wait_lost(0.01)
-        client.revoke(lease)
+        other.revoke(lease)
+        clock.advance(21)
         assert lease.wait_lost(TIMEOUT_S)
         assert notified.wait(TIMEOUT_S)
         with pytest.raises(LeaseNotFound):
@@ -66,9 +69,9 @@ def test_loss_of_a_lease_runs_its_callbacks(either_server: Server) -> None:
         lease.revoke()
 
 
-def test_released_lease_can_be_kept_alive_again(either_server: Server) -> None:
+def test_released_lease_can_be_kept_alive_again(either_server: Etcd) -> None:
     with Client(either_server.endpoint) as client:
-        lease = client.lease(1)
+        lease = client.lease(60)
         lease.release()
         with client.watch("never"):
             assert not lease.wait_lost(0.1)
@@ -77,9 +80,9 @@ def test_released_lease_can_be_kept_alive_again(either_server: Server) -> None:
         again.revoke()
 
 
-def test_release_of_one_object_leaves_the_others_of_the_same_lease(either_server: Server) -> None:
+def test_release_of_one_object_leaves_the_others_of_the_same_lease(either_server: Etcd) -> None:
     with Client(either_server.endpoint) as client:
-        first = client.lease(1)
+        first = client.lease(60)
         released, last = client.keep_alive(first), client.keep_alive(first)
         for _ in range(2):
             released.release()
@@ -89,16 +92,17 @@ def test_release_of_one_object_leaves_the_others_of_the_same_lease(either_server
         assert not released.wait_lost(TIMEOUT_S)
 
 
-def test_async_lease_is_renewed_and_reports_its_loss(either_server: Server) -> None:
+def test_async_lease_is_renewed_and_reports_its_loss(either_server: Etcd, clock: LeaseClock) -> None:
     async def scenario() -> None:
         async with AsyncClient(either_server.endpoint) as client:
-            async with client.lease(1) as lease:
+            async with client.lease(60) as lease:
                 await client.put("kept", "1", lease=lease)
-                await asyncio.sleep(lease.ttl + 1.2)
+                for _ in range(4):
+                    await wait_until(clock.advance_to_renewal(lease))
                 assert (await client.get("kept")).value == b"1"
                 assert (await lease.time_to_live(keys=True)).keys == [b"kept"]
             assert (await client.get("kept")).kv is None
-            lease = await client.lease(1)
+            lease = await client.lease(60)
             lost = asyncio.Event()
             lease.on_lost(lost.set)
             await client.revoke(lease)

@@ -22,17 +22,18 @@ from etcdpy.client import (
     rpcs,
 )
 from etcdpy.client import transaction as transactions
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from tests.support.server import Server
+    from etcdpy.testing.servers import Etcd
 
 TIMEOUT_S = 10.0
 
 
 @pytest.fixture
-def sync_client(either_server: Server) -> Iterator[Client]:
+def sync_client(either_server: Etcd) -> Iterator[Client]:
     with Client(either_server.endpoint) as client:
         client.delete(prefix(""))
         yield client
@@ -98,7 +99,7 @@ def test_next_waiter_gets_the_lock_when_the_holder_loses_its_lease(sync_client: 
 
 
 def test_waiting_for_a_lock_fails_when_the_lease_is_lost(sync_client: Client) -> None:
-    with sync_client.lock("waiting"), sync_client.lease(3) as lease:
+    with sync_client.lock("waiting"), sync_client.lease(60) as lease:
         waiter = sync_client.lock("waiting", lease=lease)
         caught: list[BaseException] = []
 
@@ -133,7 +134,7 @@ def test_lock_excludes_locks_of_the_lock_service(sync_client: Client) -> None:
     lock.release()
 
 
-def test_async_lock_is_exclusive_and_can_be_cancelled(either_server: Server) -> None:
+def test_async_lock_is_exclusive_and_can_be_cancelled(either_server: Etcd) -> None:
     async def scenario() -> None:
         async with AsyncClient(either_server.endpoint) as client:
             inside, most = 0, 0
@@ -152,7 +153,7 @@ def test_async_lock_is_exclusive_and_can_be_cancelled(either_server: Server) -> 
                 other = client.lock("taken")
                 assert not await other.acquire(timeout=0.05)
                 waiting = asyncio.create_task(other.acquire())
-                await asyncio.sleep(0.05)
+                await wait_until(lambda: other.key)
                 waiting.cancel()
                 with pytest.raises(asyncio.CancelledError):
                     await waiting
@@ -201,7 +202,7 @@ def test_leadership_passes_to_the_next_candidate(sync_client: Client) -> None:
     second.resign()
 
 
-def test_async_leadership_passes_to_the_next_candidate(either_server: Server) -> None:
+def test_async_leadership_passes_to_the_next_candidate(either_server: Etcd) -> None:
     async def scenario() -> None:
         async with AsyncClient(either_server.endpoint) as client, client.election("boss") as first:
             assert await first.campaign("one")
@@ -269,7 +270,7 @@ def test_transaction_fails_after_too_many_conflicts(sync_client: Client) -> None
         sync_client.transact(conflicting)
 
 
-def test_async_transaction_is_retried_after_a_conflict(either_server: Server) -> None:
+def test_async_transaction_is_retried_after_a_conflict(either_server: Etcd) -> None:
     async def scenario() -> None:
         async with AsyncClient(either_server.endpoint) as client:
             await client.delete("count")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 import grpc
@@ -18,11 +19,14 @@ from etcdpy.client import (
     EtcdError,
     NoLeader,
     Unauthenticated,
+    caller,
     compare,
     op,
+    retry,
     rpcs,
 )
 from etcdpy.proto import rpc_pb2 as pb
+from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -127,14 +131,61 @@ UNKNOWN_OUTCOMES = [
     (Code.CANCELLED, "context canceled"),
     (Code.UNKNOWN, "panic: index out of range"),
 ]
+ERRORS_AFTER_A_WRITE = [
+    (Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded"),
+    (Code.RESOURCE_EXHAUSTED, "trying to send message larger than max (3 vs. 2)"),
+    (Code.UNKNOWN, "etcdserver: request timed out"),
+    (Code.UNKNOWN, "etcdserver: server stopped"),
+]
+
+
+def test_error_that_can_follow_a_write_says_so(
+    connect: Connect, start_server: Callable[..., ScriptedServer]
+) -> None:
+    server = start_server()
+    client = connect(server.endpoint)
+    for code, text in ERRORS_AFTER_A_WRITE:
+        server.script = abort_with(code, text)
+        with pytest.raises(EtcdError) as of_write:
+            client.put("k", "v")
+        with pytest.raises(EtcdError) as of_read:
+            client.get("k")
+        assert (text, of_write.value.maybe_applied, of_read.value.maybe_applied) == (text, True, False)
+
+
+def test_repeated_write_remembers_an_attempt_with_an_unknown_outcome(
+    connect: Connect, start_server: Callable[..., ScriptedServer]
+) -> None:
+    first = start_server(abort_with(Code.UNAVAILABLE, "etcdserver: request timed out"))
+    second = start_server(abort_with(Code.PERMISSION_DENIED, "etcdserver: permission denied"))
+    with pytest.raises(EtcdError, match="permission denied") as caught:
+        connect([first.endpoint, second.endpoint]).call(rpcs.PUT, pb.PutRequest(key=b"k"), repeatable=True)
+    assert caught.value.maybe_applied
+
+
+def test_write_that_is_interrupted_by_closing_may_have_been_applied(
+    start_server: Callable[..., ScriptedServer],
+) -> None:
+    server = start_server(lambda server, *_: server.stopping.wait(TIMEOUT_S) and None)
+
+    async def scenario() -> None:
+        async with AsyncClient(server.endpoint) as client:
+            put = asyncio.create_task(client.put("k", "v"))
+            await wait_until(lambda: server.calls)
+        with pytest.raises(EtcdError) as caught:
+            await put
+        assert caught.value.maybe_applied
+
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize("name", WRITES)
 def test_write_with_an_unknown_outcome_is_not_retried(
     name: str, connect: Connect, start_server: Callable[..., ScriptedServer]
 ) -> None:
+    first, second = start_server(), start_server()
     for code, text in UNKNOWN_OUTCOMES:
-        first, second = start_server(abort_with(code, text)), start_server()
+        first.script, first.calls = abort_with(code, text), []
         with pytest.raises(EtcdError) as caught:
             WRITES[name](connect([first.endpoint, second.endpoint]))
         assert (caught.value.text, caught.value.maybe_applied) == (text, True)
@@ -146,6 +197,7 @@ def test_write_with_an_unknown_outcome_is_not_retried(
     [
         (Code.UNAVAILABLE, "etcdserver: no leader"),
         (Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests"),
+        (Code.RESOURCE_EXHAUSTED, "grpc: received message larger than max (3 vs. 2)"),
         (Code.UNKNOWN, "etcdserver: some refusal"),
         (Code.FAILED_PRECONDITION, "etcdserver: not leader"),
     ],
@@ -225,23 +277,33 @@ def test_write_after_a_failed_write_goes_to_the_next_endpoint(
     script: Script, connect: Connect, start_server: Callable[..., ScriptedServer]
 ) -> None:
     """Otherwise a client that only writes would stay at a member that is cut off from the cluster."""
-    first, second = start_server(script), start_server()
-    client = connect([first.endpoint, second.endpoint], timeout=0.3)
+    first, second = start_server(), start_server()
+    client = connect([first.endpoint, second.endpoint])
+    client.status()  # the short timeout must not include connecting
+    first.script, first.calls = script, []
     with pytest.raises(EtcdError):
-        client.put("k", "1")
+        client.within(0.3).put("k", "1")
     client.put("k", "2")
-    assert (first.calls, second.calls) == (["Put"], ["Put"])
+    eventually(lambda: (first.calls, second.calls) == (["Put"], ["Put"]))
 
 
 def test_read_is_retried_with_backoff_until_its_deadline(
-    connect: Connect, start_server: Callable[..., ScriptedServer]
+    connect: Connect, start_server: Callable[..., ScriptedServer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     servers = [start_server(abort_with(Code.UNAVAILABLE, "etcdserver: leader changed")) for _ in range(2)]
+    client, pauses = connect([one.endpoint for one in servers], timeout=500), []
+
+    async def sleep(seconds: float) -> None:
+        pauses.append(seconds)
+
+    monkeypatch.setattr(client._transport, "sleep", sleep)
+    monkeypatch.setattr(caller, "time", SimpleNamespace(monotonic=lambda: sum(pauses)))
+    monkeypatch.setattr(retry, "PAUSE_MIN_S", 25)
+    monkeypatch.setattr(retry, "PAUSE_MAX_S", 500)
     with pytest.raises(EtcdError, match="leader changed"):
-        connect([one.endpoint for one in servers], timeout=0.5).get("k")
-    # Both endpoints are tried several times, with growing pauses.
-    assert min(len(one.calls) for one in servers) >= 2
-    assert max(len(one.calls) for one in servers) < 12
+        client.get("k")
+    assert pauses == pytest.approx([25, 50, 100, 200], rel=0.11)
+    assert [len(one.calls) for one in servers] == [5, 5]
 
 
 @pytest.mark.parametrize("call", [WRITES["Put"], READS["Range"]], ids=["Put", "Range"])
@@ -319,8 +381,7 @@ def test_call_that_waits_for_a_shared_login_has_its_own_timeout(
     async def scenario() -> None:
         async with AsyncClient(server.endpoint, user="alice", password="wonder") as client:
             patient = asyncio.create_task(client.put("k", "v"))
-            while not server.calls:
-                await asyncio.sleep(0.01)
+            await wait_until(lambda: server.calls)
             with pytest.raises(DeadlineExceeded):
                 await client.within(0.1).put("k", "v")
             patient.cancel()

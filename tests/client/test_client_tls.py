@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from tests.client.conftest import Connect
     from tests.support.programs import Kind
 
-SHORT_TIMEOUT_S = 0.5
+pytestmark = pytest.mark.usefixtures("one_round")
 
 
 @dataclass
@@ -97,7 +97,7 @@ def test_server_with_a_certificate_of_another_ca_is_refused(
 ) -> None:
     other_authority = Authority(tmp_path)
     for tls in (Tls(ca=other_authority.ca), Tls(), None):
-        client = connect(tls_server.endpoint, tls=tls, timeout=SHORT_TIMEOUT_S)
+        client = connect(tls_server.endpoint, tls=tls)
         with pytest.raises(NotSent) as caught:
             client.put("k", "v")
         assert not caught.value.maybe_applied
@@ -106,22 +106,20 @@ def test_server_with_a_certificate_of_another_ca_is_refused(
 def test_server_name_must_match_the_certificate(tls_server: TlsServer, connect: Connect) -> None:
     right = connect(tls_server.endpoint, tls=tls_server.tls(server_name="etcd.example"))
     right.put("k", "v")
-    wrong = connect(
-        tls_server.endpoint, tls=tls_server.tls(server_name="other.example"), timeout=SHORT_TIMEOUT_S
-    )
+    wrong = connect(tls_server.endpoint, tls=tls_server.tls(server_name="other.example"))
     with pytest.raises(NotSent):
         wrong.put("k", "v")
 
 
 def test_verification_can_be_disabled(tls_server: TlsServer, connect: Connect) -> None:
     connect(tls_server.endpoint, tls=Tls(verify=False)).put("k", "v")
-    unreachable = connect("https://127.0.0.1:1", tls=Tls(verify=False), timeout=SHORT_TIMEOUT_S)
+    unreachable = connect("https://127.0.0.1:1", tls=Tls(verify=False))
     with pytest.raises(NotSent, match="Connection refused"):
         unreachable.put("k", "v")
 
 
 def test_client_without_tls_cannot_connect(tls_server: TlsServer, connect: Connect) -> None:
-    client = connect(tls_server.server.endpoint, timeout=SHORT_TIMEOUT_S)
+    client = connect(tls_server.server.endpoint)
     with pytest.raises(Unavailable):
         client.get("k")
 
@@ -160,7 +158,7 @@ def test_missing_or_untrusted_client_certificate_is_refused(
     certificate = Authority(tmp_path).client("root")
     untrusted = Tls(ca=mutual_tls_server.authority.ca, cert=certificate.cert, key=certificate.key)
     for tls in (mutual_tls_server.tls(), untrusted):
-        client = connect(mutual_tls_server.endpoint, tls=tls, timeout=SHORT_TIMEOUT_S)
+        client = connect(mutual_tls_server.endpoint, tls=tls)
         with pytest.raises(Unavailable):
             client.get("a/1")
 

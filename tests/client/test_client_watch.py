@@ -24,13 +24,13 @@ from etcdpy.client import (
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from tests.support.server import Server
+    from etcdpy.testing.servers import Etcd
 
 TIMEOUT_S = 10.0
 
 
 @pytest.fixture
-def sync_client(either_server: Server) -> Iterator[Client]:
+def sync_client(either_server: Etcd) -> Iterator[Client]:
     with Client(either_server.endpoint) as client:
         client.delete(prefix(""))
         yield client
@@ -63,6 +63,27 @@ def test_watch_from_an_old_revision_continues_with_new_events(sync_client: Clien
         assert next(watch).value == b"3"
 
 
+@pytest.mark.parametrize("count", range(6))
+def test_resumed_watch_loses_nothing_wherever_the_first_one_stops(sync_client: Client, count: int) -> None:
+    start = sync_client.put("k/0", "").header.revision
+    sync_client.txn((), [op.put(f"k/{number}", "") for number in (1, 2, 3)])
+    sync_client.put("k/4", "")
+    sync_client.put("k/5", "")
+    with sync_client.watch(prefix("k/"), start_revision=start) as watch:
+        assert [next(watch).key for _ in range(count)] == [b"k/%d" % number for number in range(count)]
+    assert watch.resume_revision == watch.revision + 1
+    with sync_client.watch(prefix("k/"), start_revision=watch.resume_revision) as resumed:
+        assert next(resumed).key == b"k/%d" % (1 if count in (2, 3) else count)
+
+
+def test_batch_has_the_events_that_an_iteration_has_left(sync_client: Client) -> None:
+    with sync_client.watch(prefix("k/")) as watch:
+        revision = sync_client.txn((), [op.put(f"k/{number}", "") for number in range(3)]).header.revision
+        assert next(watch).key == b"k/0"
+        assert [one.key for one in watch.next_batch(TIMEOUT_S).events] == [b"k/1", b"k/2"]
+        assert watch.resume_revision == revision + 1
+
+
 def test_events_of_a_txn_are_one_batch(sync_client: Client) -> None:
     with sync_client.watch(prefix("")) as watch:
         result = sync_client.txn((), [op.put("a", "1"), op.put("b", "2"), op.delete("none")])
@@ -86,6 +107,8 @@ def test_requested_progress_is_a_batch_without_events(sync_client: Client) -> No
         watch.request_progress()
         batch = watch.next_batch(TIMEOUT_S)
         assert (batch.revision, batch.events) == (revision, [])
+        # Older servers can send this notification before events, so a resumed watch must not rely on it.
+        assert (watch.revision, watch.resume_revision) == (revision, revision)
 
 
 def test_watch_from_a_compacted_revision_fails(sync_client: Client) -> None:
@@ -134,7 +157,7 @@ def test_closing_a_watch_ends_its_iteration(sync_client: Client) -> None:
     assert list(watch) == []
 
 
-def test_closing_the_client_interrupts_its_watches(either_server: Server) -> None:
+def test_closing_the_client_interrupts_its_watches(either_server: Etcd) -> None:
     client = Client(either_server.endpoint)
     watch = client.watch("k")
     threading.Timer(0.05, client.close).start()
@@ -147,7 +170,7 @@ def test_watch_without_a_reachable_endpoint_fails() -> None:
         client.watch("k")
 
 
-def test_async_watches_deliver_events_and_progress(either_server: Server) -> None:
+def test_async_watches_deliver_events_and_progress(either_server: Etcd) -> None:
     async def scenario() -> None:
         async with AsyncClient(either_server.endpoint) as client:
             await client.delete(prefix(""))

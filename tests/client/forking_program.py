@@ -1,0 +1,125 @@
+"""A program that forks while it holds a lock. `test_client_fork.py` runs it; its assertions are the test.
+
+Its arguments are the endpoint and the name of a scenario. Children end with `sys.exit`, so they leave all
+`with` blocks and run all finalizers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import os
+import signal
+import sys
+import threading
+
+from etcdpy.client import AsyncClient, Client, ForkError, op, prefix
+
+ENDPOINT, SCENARIO = sys.argv[1:]
+TTL_S = 600
+TIMEOUT_S = 30
+
+
+def is_child() -> bool:
+    """Fork. The parent waits until the child has succeeded."""
+    if pid := os.fork():
+        assert os.waitpid(pid, 0)[1] == 0, "the child has failed"
+        return False
+    signal.alarm(TIMEOUT_S)
+    return True
+
+
+def is_refused(call) -> bool:
+    try:
+        call()
+    except ForkError:
+        return True
+    return False
+
+
+def use(client: Client) -> None:
+    """Lock, write and watch in the child."""
+    assert not client.lock("lock").acquire(0)
+    with client.lock("child", ttl=TTL_S) as lock, client.watch("child") as watch:
+        client.txn(lock.condition, op.put("child", "1"))
+        assert next(watch).value == b"1"
+
+
+def hold_in_a_thread(lock) -> threading.Event:
+    """Keep a lock of the client acquired until the returned event is set."""
+    held, done = threading.Event(), threading.Event()
+
+    def hold() -> None:
+        with lock:
+            held.set()
+            done.wait()
+
+    threading.Thread(target=hold).start()
+    held.wait()
+    return done
+
+
+def blocking(*, is_grpcio_usable: bool) -> None:
+    with (
+        Client(ENDPOINT) as client,
+        client.lease(TTL_S) as lease,
+        client.lock("lock", ttl=TTL_S) as lock,
+        client.election("election", lease=lease) as election,
+        client.watch("k") as watch,
+    ):
+        election.campaign("parent")
+        lease.on_lost(lambda: os.getpid() == parent or os._exit(3))
+        parent, snapshot = os.getpid(), client.snapshot()
+        next(snapshot)
+        done = hold_in_a_thread(client._lease_stream.lock)
+        if is_child():
+            assert not any(one.is_held for one in (lease, lock, election))
+            assert lease.wait_lost()
+            for call in (lease.check, lock.check, watch.next_batch, lambda: list(snapshot)):
+                assert is_refused(call)
+            for one in (client, Client(ENDPOINT)):
+                assert is_refused(lambda one=one: use(one)) != is_grpcio_usable
+            gc.collect()
+            sys.exit()
+        done.set()
+        assert list(snapshot)
+        assert client.txn([lock.condition, election.condition], op.put("k", "1")).succeeded
+        assert next(watch).value == b"1"
+        assert lock.is_held
+        assert election.is_held
+        assert client.get(prefix("lock/")).count == 1
+
+
+async def asynchronous() -> None:
+    async with AsyncClient(ENDPOINT) as client, client.lock("lock", ttl=TTL_S) as lock:
+        if is_child():
+            assert not lock.is_held
+            for one in (client, AsyncClient(ENDPOINT)):
+                assert is_refused(lambda one=one: asyncio.run(one.get("k")))
+            asyncio.run(lock.release())
+            asyncio.run(client.close())
+            os._exit(0)  # asyncio does not allow a child to return into the parent's loop
+        assert (await client.txn(lock.condition, op.put("k", "1"))).succeeded
+        assert lock.is_held
+
+
+def unused() -> None:
+    """A client that is created on import works in each worker of a preforking server."""
+    client = AsyncClient(ENDPOINT)
+
+    async def work() -> None:
+        async with client, client.lock("lock", ttl=TTL_S) as lock:
+            assert lock.is_held
+
+    if is_child():
+        asyncio.run(work())
+        sys.exit()
+
+
+if SCENARIO == "blocking":
+    unused()
+    blocking(is_grpcio_usable=True)
+elif SCENARIO == "without fork support":
+    blocking(is_grpcio_usable=False)
+else:
+    asyncio.run(asynchronous())

@@ -1,0 +1,88 @@
+"""No argument of a client is ignored, and errors keep their meaning when they are copied."""
+
+from __future__ import annotations
+
+import copy
+import pickle  # noqa: TID251 - only our own objects are loaded
+
+import grpc
+import pytest
+
+from etcdpy.client import (
+    AsyncClient,
+    Client,
+    CompactedError,
+    EtcdError,
+    ResourceExhausted,
+    Settings,
+    Tls,
+    errors,
+)
+from etcdpy.client.settings import Endpoint
+from etcdpy.config.settings import Config
+from etcdpy.peer import discovery
+
+ERRORS = [one for one in vars(errors).values() if isinstance(one, type) and issubclass(one, EtcdError)]
+both_clients = pytest.mark.parametrize("kind", [Client, AsyncClient])
+
+
+@both_clients
+def test_arguments_are_added_to_the_settings(kind):
+    arguments = {"user": "u", "password": "p", "tls": Tls(), "timeout": None}
+    client = kind("a:1,b:2", **arguments, settings=Settings(keepalive_time=6))
+    assert client._caller.settings == Settings(endpoints=("a:1", "b:2"), **arguments, keepalive_time=6)
+    settings = Settings(endpoints=("a:1",), user="u", password="p", timeout=3)
+    assert kind(settings=settings)._caller.settings == settings
+    assert kind("a:1", timeout=3, settings=settings)._caller.settings == settings
+
+
+@both_clients
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("endpoints", "b:2"),
+        ("endpoints", "127.0.0.1:2379"),
+        ("timeout", 10.0),
+        ("password", "x"),
+        ("tls", Tls()),
+    ],
+)
+def test_argument_that_contradicts_the_settings_is_refused(kind, name, value):
+    settings = Settings(endpoints=("a:1",), user="u", password="p", tls=Tls(verify=False), timeout=3)
+    with pytest.raises(ValueError, match=f"`{name}` contradicts"):
+        kind(**{name: value}, settings=settings)
+
+
+def test_settings_accept_endpoints_as_one_text():
+    assert Settings(endpoints="a:1,b:2").endpoints == ("a:1", "b:2")
+
+
+@pytest.mark.parametrize(("seconds", "milliseconds"), [(3, 3000), (0, 20_000)])
+def test_keepalive_timeout_limits_pings_of_clients_and_of_discovery(seconds, milliseconds, monkeypatch):
+    monkeypatch.setattr(grpc.aio, "insecure_channel", lambda address, options: options)
+    for options in (
+        Settings(keepalive_timeout=seconds).channel_options(Endpoint.parse("a:1")),
+        discovery._channel(Config(discovery_keepalive_timeout_s=seconds), "http://a:1"),
+    ):
+        assert dict(options)["grpc.http2.ping_timeout_ms"] == milliseconds
+
+
+@pytest.mark.parametrize("kind", ERRORS)
+def test_error_survives_pickling_and_copying(kind):
+    is_compacted = kind is CompactedError
+    error = kind("text", grpc.StatusCode.OUT_OF_RANGE, compact_revision=7) if is_compacted else kind("text")
+    error.maybe_applied = True
+    error.add_note("note")
+    for clone in (pickle.loads(pickle.dumps(error)), copy.copy(error), copy.deepcopy(error)):
+        assert (type(clone), clone.args, vars(clone)) == (kind, error.args, vars(error))
+
+
+def test_only_a_write_whose_response_is_too_large_may_have_been_applied(shared_server, connect):
+    client = connect(shared_server.endpoint, settings=Settings(max_message_bytes=500, max_request_bytes=2000))
+    client.put("k", bytes(1000))
+    with pytest.raises(ResourceExhausted) as response:
+        client.put("k", "applied", prev_kv=True)
+    with pytest.raises(ResourceExhausted) as request:
+        client.put("k", bytes(3000))
+    assert (response.value.maybe_applied, request.value.maybe_applied) == (True, False)
+    assert client.get("k").value == b"applied"

@@ -1,0 +1,295 @@
+"""Leases, locks and leaderships under failing callbacks, shared objects, cancellation and frozen members."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+
+from etcdpy.client import (
+    AsyncClient,
+    DeadlineExceeded,
+    EtcdError,
+    NotHeld,
+    Settings,
+    Unavailable,
+    op,
+    prefix,
+    rpcs,
+)
+from tests.support.waiting import eventually, wait_until
+
+TTL_S = 600
+TIMEOUT_S = 30.0
+
+both_recipes = pytest.mark.parametrize("recipe", ["lock", "election"])
+both_leases = pytest.mark.parametrize("is_lease_given", [False, True], ids=["own lease", "given lease"])
+
+
+def enter(entry, timeout=None):
+    return entry.acquire(timeout) if hasattr(entry, "acquire") else entry.campaign("value", timeout)
+
+
+def leave(entry):
+    return entry.release() if hasattr(entry, "release") else entry.resign()
+
+
+def run(scenario):
+    asyncio.run(asyncio.wait_for(scenario, TIMEOUT_S))
+
+
+@pytest.fixture
+def client(shared_server):
+    with shared_server.client() as client:
+        client.delete(prefix(""))
+        yield client
+
+
+# Callbacks.
+
+
+def test_callbacks_that_raise_or_block_disturb_nothing(client, clock, caplog):
+    unblock, called = threading.Event(), threading.Event()
+    lost = client.lease(60)
+    for callback in (lambda: 1 / 0, sys.exit, unblock.wait, lambda: client.put("k", "v") and called.set()):
+        lost.on_lost(callback)
+    kept = client.lease(TTL_S)
+    clock.advance(60)
+    try:
+        assert called.wait(TIMEOUT_S)
+        for _ in range(3):
+            eventually(clock.advance_to_renewal(kept))
+        assert (lost.is_held, kept.is_held) == (False, True)
+        eventually(lambda: {one.exc_info[0] for one in caplog.records} == {ZeroDivisionError, SystemExit})
+    finally:
+        unblock.set()
+
+
+def test_async_callback_that_raises_disturbs_nothing(shared_server, clock):
+    async def scenario():
+        errors, called = [], asyncio.Event()
+        asyncio.get_running_loop().set_exception_handler(lambda _, found: errors.append(found["exception"]))
+        async with shared_server.async_client() as client:
+            lost, kept = await client.lease(60), await client.lease(TTL_S)
+            lost.on_lost(lambda: 1 / 0)
+            lost.on_lost(called.set)
+            clock.advance(60)
+            await called.wait()
+            for _ in range(3):
+                await wait_until(clock.advance_to_renewal(kept))
+            assert [type(one) for one in errors] == [ZeroDivisionError]
+
+    run(scenario())
+
+
+# The clock.
+
+
+@both_recipes
+def test_nothing_is_held_after_the_event_loop_was_blocked(client, shared_server, clock, recipe):
+    async def scenario():
+        async with shared_server.async_client() as client:
+            entry = getattr(client, recipe)("name", ttl=TTL_S)
+            assert await enter(entry)
+            clock.advance(TTL_S)
+            assert not entry.is_held
+            with pytest.raises(DeadlineExceeded):
+                entry.check()
+
+    run(scenario())
+
+
+@both_recipes
+@pytest.mark.parametrize("end", ["release", "revoke", "revoke by id"])
+def test_nothing_is_held_or_awaited_after_its_lease_has_ended(client, recipe, end):
+    lease = client.lease(TTL_S)
+    owner, waiter = (getattr(client, recipe)(name, lease=lease) for name in ("free", "taken"))
+    assert enter(owner)
+    with client.lock("taken", ttl=TTL_S), ThreadPoolExecutor() as threads:
+        waiting = threads.submit(enter, waiter, TIMEOUT_S)
+        eventually(lambda: waiter._claim.watch)
+        assert not client.txn(waiter.condition, op.put("k", "v")).succeeded
+        client.revoke(lease.id) if end == "revoke by id" else getattr(lease, end)()
+        assert not owner.is_held
+        with pytest.raises(EtcdError, match="lease"):
+            waiting.result()
+
+
+# Shared objects.
+
+
+@both_recipes
+def test_second_task_with_the_same_object_is_refused(client, shared_server, recipe):
+    async def scenario():
+        async with shared_server.async_client() as client:
+            entry = getattr(client, recipe)("name", ttl=TTL_S)
+            first, second = await asyncio.gather(enter(entry), enter(entry), return_exceptions=True)
+            assert (first, type(second), entry.is_held) == (True, NotHeld, True)
+            await leave(entry)
+            assert (await client.get(prefix("name/"))).count == 0
+
+    run(scenario())
+
+
+@both_recipes
+def test_only_one_of_several_threads_with_the_same_object_enters(client, recipe):
+    entry, barrier = getattr(client, recipe)("name", ttl=TTL_S), threading.Barrier(4)
+
+    def work(_):
+        barrier.wait()
+        with contextlib.suppress(NotHeld):
+            return enter(entry, 5)
+
+    with ThreadPoolExecutor(4) as threads:
+        assert sorted(threads.map(work, range(4)), key=bool) == [None, None, None, True]
+    leave(entry)
+    assert client.get(prefix("name/")).count == 0
+
+
+def test_two_objects_with_the_same_lease_do_not_both_hold_the_lock(client):
+    with client.lease(TTL_S) as lease:
+        second = client.lock("name", lease=lease)
+        with client.lock("name", lease=lease) as first:
+            with pytest.raises(NotHeld, match="already with lease"):
+                second.acquire()
+            assert client.txn(first.condition, op.put("k", "v")).succeeded
+        assert second.acquire()
+
+
+def test_resigning_ends_the_campaign_of_another_thread(client):
+    election = client.election("name", ttl=TTL_S)
+    with client.lock("name", ttl=TTL_S), ThreadPoolExecutor() as threads:
+        campaign = threads.submit(election.campaign, "value", TIMEOUT_S)
+        eventually(lambda: election.key)
+        election.resign()
+        with pytest.raises(NotHeld):
+            campaign.result()
+        assert client.get(prefix("name/")).count == 1
+
+
+# Keys that must not stay.
+
+
+@both_recipes
+@both_leases
+def test_task_that_is_cancelled_at_any_call_leaves_no_key(client, shared_server, recipe, is_lease_given):
+    """The task is cancelled before the n-th call and again at every step of the loop, until it has ended."""
+
+    async def hold(entry):
+        async with contextlib.AsyncExitStack() as stack:
+            await stack.enter_async_context(entry)
+            if recipe == "election":
+                await enter(entry)
+
+    async def is_cancelled_at(call_number):
+        async with shared_server.async_client() as own:
+            lease = await own.lease(TTL_S) if is_lease_given else None
+            send, calls = own._transport.send, []
+
+            def cancel():
+                if task.cancel():
+                    asyncio.get_running_loop().call_soon(cancel)
+
+            async def counting_send(*arguments):
+                calls.append(arguments)
+                if len(calls) == call_number:
+                    cancel()
+                    await asyncio.sleep(0)
+                return await send(*arguments)
+
+            own._transport.send = counting_send
+            task = asyncio.create_task(hold(getattr(own, recipe)("name", ttl=TTL_S, lease=lease)))
+            await asyncio.wait([task])
+        assert client.get(prefix("name/")).count == 0, f"cancelled at call {call_number}"
+        return task.cancelled()
+
+    async def scenario():
+        call_number = 1
+        while await is_cancelled_at(call_number):
+            call_number += 1
+        assert call_number > 4
+
+    run(scenario())
+
+
+def test_key_is_removed_when_asyncio_cancels_all_tasks_on_exit(client, shared_server):
+    async def hold(held):
+        async with shared_server.async_client() as own, own.lock("name", ttl=TTL_S):
+            held.set()
+            await asyncio.Event().wait()
+
+    async def main():
+        held = asyncio.Event()
+        tasks.append(asyncio.create_task(hold(held)))
+        await held.wait()
+
+    tasks = []
+    run(main())
+    assert client.get(prefix("name/")).count == 0
+
+
+def test_failed_release_with_a_given_lease_is_repeated(client, monkeypatch):
+    send, failures = client._transport.send, [Unavailable("timed out", grpc.StatusCode.DEADLINE_EXCEEDED)]
+
+    async def fail_once(endpoint, rpc, *arguments):
+        if failures and rpc in (rpcs.TXN, rpcs.DELETE_RANGE):
+            raise failures.pop()
+        return await send(endpoint, rpc, *arguments)
+
+    with client.lease(TTL_S) as lease:
+        lock = client.lock("name", lease=lease)
+        assert lock.acquire()
+        revision = lock.revision
+        monkeypatch.setattr(client._transport, "send", fail_once)
+        with pytest.raises(Unavailable) as caught:
+            lock.release()
+        assert caught.value.maybe_applied
+        assert lock.acquire(TIMEOUT_S)
+        assert lock.revision > revision
+
+
+# A frozen member. Two servers with equal contents stand for two members.
+
+
+@pytest.fixture
+def spare(candidate_servers):
+    with candidate_servers.single() as server:
+        yield server
+
+
+def test_lease_moves_from_a_frozen_member_before_it_expires(server, spare, clock):
+    with spare.client() as other:
+        other.grant(TTL_S, id=7)
+    settings = Settings(endpoints=(server.endpoint, spare.endpoint), keepalive_time=TTL_S)
+
+    async def scenario():
+        async with AsyncClient(settings=settings) as client:
+            lease = await client.lease(TTL_S, id=7)
+            await wait_until(clock.advance_to_renewal(lease))
+            await wait_until(lambda: not client._lease_stream._sent_at)
+            server.pause()
+            clock.advance_to_renewal(lease)
+            await wait_until(lambda: client._lease_stream._sent_at)
+            await wait_until(clock.advance_to_renewal(lease))
+            assert (lease.is_held, client.endpoints[0]) == (True, spare.endpoint)
+
+    run(scenario())
+
+
+def test_watch_moves_from_a_frozen_member_after_the_keepalive_timeout(server, spare):
+    endpoints = (server.endpoint, spare.endpoint)
+
+    async def scenario():
+        settings = Settings(endpoints=endpoints, keepalive_time=0.2, keepalive_timeout=0.5)
+        async with AsyncClient(settings=settings) as client, client.watch("k", start_revision=1) as watch:
+            server.pause()
+            assert (await anext(watch)).value == b"v"
+
+    with spare.client() as other:
+        other.put("k", "v")
+    run(scenario())
