@@ -261,6 +261,7 @@ class _ClientConnection(FlowControl):
 
     def on_message_complete(self) -> None:
         if self.status >= 200:
+            self._deliver()  # first, because an error of the callback must become the result
             self.is_reusable = self._parser.should_keep_alive()
             self._complete()
         else:
@@ -277,9 +278,7 @@ class _ClientConnection(FlowControl):
         try:
             self._parser.feed_data(data)
             if self._on_bytes is not None:
-                pieces, self._pieces = self._pieces, []
-                if pieces:
-                    self._on_bytes(pieces[0] if len(pieces) == 1 else b"".join(pieces))
+                self._deliver()
                 return
         except HttpParserError as error:
             cause = error.__context__
@@ -291,6 +290,12 @@ class _ClientConnection(FlowControl):
         self._size += len(data)
         if self._size > RESPONSE_BYTES_MAX or (not self.status and self._size > HEAD_BYTES_MAX):
             self._complete(HttpError("the response is too large"))
+
+    def _deliver(self) -> None:
+        """Pass the received bytes of a stream to its callback."""
+        if self._on_bytes is not None and self._pieces:
+            pieces, self._pieces = self._pieces, []
+            self._on_bytes(pieces[0] if len(pieces) == 1 else b"".join(pieces))
 
     def _complete(self, error: BaseException | None = None) -> None:
         if self.completed.done():

@@ -145,6 +145,8 @@ async def test_stream_passes_bytes_to_the_callback_until_it_ends() -> None:
     async def stream(request: Request) -> Response | None:
         if request.path == "/refused":
             return Response(404, "no such stream\n")
+        if request.path == "/short":
+            return Response(200, "arrives with its end")
         await request.start_response({"X-Kind": "numbers"})
         for number in range(100):
             await request.write(b"%d," % number)
@@ -169,8 +171,9 @@ async def test_stream_passes_bytes_to_the_callback_until_it_ends() -> None:
         ).status == 404
         with pytest.raises(TimeoutError, match=r"nothing received for 0\.1 s"):
             await client.stream(server.url, "/silent", {}, on_headers, silence_seconds=0.1)
-        with pytest.raises(ValueError, match="cannot read"):
-            await client.stream(server.url, "/", {}, lambda headers: fail, silence_seconds=SECONDS)
+        for path in ("/", "/short"):
+            with pytest.raises(ValueError, match="cannot read"):
+                await client.stream(server.url, path, {}, lambda headers: fail, silence_seconds=SECONDS)
         ended = await client.stream(server.url, "/silent", {}, lambda headers: None, silence_seconds=SECONDS)
         assert (ended.status, ended.body) == (200, b"")
         await client.close()
