@@ -25,6 +25,9 @@ GENERATED = re.compile(r"_pb2\.pyi?$")
 UNNUMBERED = re.compile(r"\b(TODO|FIXME|XXX)\b(?!\(\d+\))")
 SYNC_MODULE, SYNCS = Path("etcdpy/fsync.py"), ("fsync", "fdatasync", "F_FULLFSYNC")
 BROAD = {"Exception", "BaseException"}
+# `sleep(0)` is no polling: it steps through the iterations of the event loop.
+SLEEP = re.compile(r"(time|await asyncio)\.sleep\((?!0\)).*\)")
+WAITING = Path("tests/support/waiting.py")
 
 # "path: complaint", as the test prints it.
 EXCEPTIONS: frozenset[str] = frozenset()
@@ -58,6 +61,7 @@ def complaints(path: Path, text: str) -> Iterator[str]:
         elif isinstance(node, ast.ImportFrom) and node.module and is_missing(node.module):
             # Under TYPE_CHECKING, this would go unnoticed.
             yield f"imports {node.module}, which does not exist"
+    yield from polling_loops(path, tree)
     for comment in re.findall(r"#.*", text):
         if UNNUMBERED.search(comment):
             yield f"a task without an issue number: {comment}"
@@ -91,6 +95,17 @@ def is_sync(node: ast.AST) -> TypeGuard[ast.expr | ast.stmt]:
     return isinstance(node, ast.Constant) and node.value in SYNCS
 
 
+def polling_loops(path: Path, tree: ast.AST) -> Iterator[str]:
+    """Loops in tests and benchmarks that do nothing but sleep, and perhaps check a deadline."""
+    if path.parts[0] == "etcdpy":
+        return
+    for node in ast.walk(tree):
+        if isinstance(node, ast.While):
+            work = [statement for statement in node.body if not isinstance(statement, ast.Assert)]
+            if len(work) == 1 and SLEEP.fullmatch(ast.unparse(work[0])):
+                yield f"polls in line {node.lineno}: use {WAITING}"
+
+
 def is_missing(module: str) -> bool:
     """Whether a module is one of ours and has no file."""
     path = ROOT.joinpath(*module.split("."))
@@ -118,6 +133,7 @@ def test_each_rule_can_fail() -> None:
         "DO later\n" + "\n" * FILE_LINES_MAX
     )
     assert len(list(complaints(Path("etcdpy/untidy.py"), untidy))) == 10
+    assert list(complaints(Path("tests/test_untidy.py"), "while not ready():\n    time.sleep(0.1)\n"))
 
 
 def compiled_files() -> list[Path]:
