@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from httptools import HttpParserError, HttpResponseParser
 
 from etcdpy.http1.flow_control import FlowControl
+from etcdpy.http1.name_lookups import find_addresses
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping
@@ -163,7 +164,8 @@ class HttpClient:
         except ssl.SSLError:
             raise
         except OSError as error:
-            raise ConnectionError(f"dial {_dial_address(url)}: {_error_text(error)}") from error
+            kind = ConnectionRefusedError if isinstance(error, ConnectionRefusedError) else ConnectionError
+            raise kind(f"dial {_dial_address(url)}: {_error_text(error)}") from error
 
     async def _dial(self, url: str) -> _ClientConnection:
         loop = asyncio.get_running_loop()
@@ -181,10 +183,20 @@ class HttpClient:
             return protocol
         if self._local_address is not None:
             options["local_addr"] = (self._local_address, 0)
-        _, protocol = await loop.create_connection(
-            lambda: _ClientConnection(self._open), host, int(port), **options
-        )
-        return protocol
+        errors: list[OSError] = []
+        for ip in await find_addresses(host):
+            try:
+                _, protocol = await loop.create_connection(
+                    lambda: _ClientConnection(self._open), ip, int(port), **options
+                )
+            except ssl.SSLError:
+                raise
+            except OSError as error:
+                errors.append(error)
+            else:
+                return protocol
+        # A refusal says more than an address of a family that this machine does not have.
+        raise next((error for error in errors if isinstance(error, ConnectionRefusedError)), errors[0])
 
     def _release(self, url: str, connection: _ClientConnection) -> None:
         """Keep a connection for the next request, or close it if its response is incomplete."""
@@ -349,7 +361,7 @@ def _dial_address(url: str) -> str:
 
 def _error_text(error: OSError) -> str:
     """Return the reason for a failed connection. For errors of the operating system it is Go's text."""
-    if error.errno is None or error.errno < 0:  # several addresses failed, or the name is unknown
+    if error.errno is None or error.errno < 0:  # the name is unknown
         return error.strerror or str(error)
     return f"connect: {os.strerror(error.errno).lower()}"
 

@@ -15,11 +15,11 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
-import socket
 import ssl
 import time
 from typing import TYPE_CHECKING, Any
 
+from etcdpy.http1.name_lookups import find_addresses, find_names
 from etcdpy.tls.certificates import BadCertificate, make_self_signed
 from etcdpy.tls.identity import RevocationLists, alternative_names, common_name, has_name
 from etcdpy.tls.settings import (
@@ -48,18 +48,16 @@ class Resolver:
     async def addresses(self, name: str) -> list[str]:
         """Return the addresses of a host, an empty list if it is unknown."""
         try:
-            found = await asyncio.get_running_loop().getaddrinfo(name, None, proto=socket.IPPROTO_TCP)
+            return await find_addresses(name)
         except OSError:
             return []
-        return [str(one[4][0]) for one in found]
 
     async def names(self, address: str) -> list[str]:
         """Return the host name of an address in a list, an empty list if it has none."""
         try:
-            name, _ = await asyncio.get_running_loop().getnameinfo((address, 0), socket.NI_NAMEREQD)
+            return await find_names(address)
         except OSError:
             return []
-        return [name.removesuffix(".")]
 
 
 class _Connection(ssl.SSLObject):
@@ -247,18 +245,30 @@ class PeerTls:
         return True
 
     async def _is_one_of(self, address: str, hosts: Sequence[str]) -> bool:
-        """Return whether a reverse or forward lookup connects the address with one of the names."""
+        """Return whether a reverse or forward lookup connects the address with one of the names.
+
+        The lookups run at the same time: a shared certificate may also name a member whose lookup hangs.
+        """
         if not hosts:
             return False
         wildcards = tuple(host[1:] for host in hosts if host.startswith("*."))
         names = [host for host in hosts if not host.startswith("*.")]
-        for found in await self._resolver.names(address):
-            if found in names or (wildcards and found.endswith(wildcards)):
-                return True
-        for name in names:
-            if address in await self._resolver.addresses(name):
-                return True
-        return False
+
+        async def has_listed_name() -> bool:
+            return any(one in names or one.endswith(wildcards) for one in await self._resolver.names(address))
+
+        async def is_address_of(name: str) -> bool:
+            return address in await self._resolver.addresses(name)
+
+        checks = [asyncio.create_task(check) for check in (has_listed_name(), *map(is_address_of, names))]
+        try:
+            for check in asyncio.as_completed(checks):
+                if await check:
+                    return True
+            return False
+        finally:
+            for task in checks:
+                task.cancel()
 
 
 def _rejected(reason: str) -> ssl.SSLError:

@@ -196,6 +196,25 @@ def test_revoked_certificate_is_refused(
     run(main())
 
 
+def test_a_name_of_a_shared_certificate_that_hangs_keeps_no_member_out(
+    run: Callable[[Coroutine[Any, Any, None]], None], authority: Authority, identity: Identity
+) -> None:
+    class HangingResolver(FakeResolver):
+        async def addresses(self, name: str) -> list[str]:
+            return await super().addresses(name) or await asyncio.Future()
+
+        async def names(self, address: str) -> list[str]:
+            return await asyncio.Future()
+
+    async def main() -> None:
+        server = create_tls(authority, identity, resolver=HangingResolver(m1_example="127.0.0.1"))
+        client = create_tls(authority, authority.member("shared", ["gone.example", "m1.example"]))
+        async with serving(server) as port:
+            assert await can_connect(port, client)
+
+    run(main())
+
+
 def test_address_of_a_client_must_match_its_certificate(
     run: Callable[[Coroutine[Any, Any, None]], None], authority: Authority, identity: Identity
 ) -> None:

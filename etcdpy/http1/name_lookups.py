@@ -1,0 +1,81 @@
+"""Look-ups with the system's resolver, in which a name without a response delays no other name.
+
+A look-up cannot be cancelled. In the event loop's small pool of threads, repeated attempts at one such name
+would soon occupy all of them. Here each name has at most one thread, and all callers share its result.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import socket
+import threading
+from concurrent.futures import Future
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+# Different names at one time. A cluster has a few for each member.
+LOOKUPS_MAX = 256
+
+_lock = threading.Lock()
+_running: dict[tuple[Callable[[str], list[str]], str], Future[list[str]]] = {}
+
+
+async def find_addresses(host: str) -> list[str]:
+    """Return the IP addresses of a host, in the resolver's order. Raises OSError if there is none."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return await _look_up(_addresses, host)
+    return [host]
+
+
+async def find_names(address: str) -> list[str]:
+    """Return the host name of an IP address in a list. Raises OSError if there is none."""
+    return await _look_up(_names, address)
+
+
+def _addresses(host: str) -> list[str]:
+    found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    return list(dict.fromkeys(str(one[4][0]) for one in found))
+
+
+def _names(address: str) -> list[str]:
+    return [socket.getnameinfo((address, 0), socket.NI_NAMEREQD)[0].removesuffix(".")]
+
+
+async def _look_up(resolve: Callable[[str], list[str]], name: str) -> list[str]:
+    with _lock:
+        result = _running.get((resolve, name))
+        if result is None:
+            if len(_running) >= LOOKUPS_MAX:
+                raise OSError(f"lookup {name}: {LOOKUPS_MAX} other names are waiting for the resolver")
+            result = Future()
+            result.set_running_or_notify_cancel()  # a caller that gives up must not cancel it for the others
+            # A daemon, so that the process can end while the resolver waits.
+            thread = threading.Thread(
+                target=_run, args=(resolve, name, result), name="etcdpy-lookup", daemon=True
+            )
+            try:
+                thread.start()
+            except RuntimeError as error:
+                raise OSError(f"lookup {name}: {error}") from error
+            _running[resolve, name] = result
+    return await asyncio.wrap_future(result)
+
+
+def _run(resolve: Callable[[str], list[str]], name: str, result: Future[list[str]]) -> None:
+    try:
+        try:
+            found = resolve(name)
+        finally:
+            with _lock:
+                del _running[resolve, name]
+    except OSError as error:
+        result.set_exception(error)
+    except ValueError as error:  # the name cannot be encoded
+        result.set_exception(OSError(f"lookup {name}: {error}"))
+    else:
+        result.set_result(found)
