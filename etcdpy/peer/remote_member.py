@@ -369,6 +369,15 @@ class RemoteMember:
         """Whether the peer has opened both kinds of stream."""
         return all(self._writer(kind) is not None for kind in STREAM_KINDS)
 
+    @property
+    def is_lost(self) -> bool:
+        """Whether the peer was connected before and no message can be sent to it now.
+
+        A stream that it has opened carries our messages even if we cannot dial it.
+        """
+        has_writer = not self.is_blocked and self._writer(MESSAGE_STREAM) is not None
+        return self.was_active and self.active_since is None and not has_writer
+
     def _activate(self) -> None:
         if self.active_since is None:
             self.active_since = self._loop.time()

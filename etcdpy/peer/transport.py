@@ -112,9 +112,9 @@ class PeerTransport:
         return None if remote is None else remote.active_since
 
     def is_lost(self, member_id: int) -> bool:
-        """Return whether the member was connected before and is not connected now."""
+        """Return whether the member was connected before and no message can be sent to it now."""
         remote = self._remotes.get(member_id)
-        return remote is not None and remote.was_active and remote.active_since is None
+        return remote is not None and remote.is_lost
 
     def active_count(self) -> int:
         """Return the number of connected members."""

@@ -61,7 +61,7 @@ class Connections(Protocol):
         """Return since when a member is connected, on this member's clock, or None."""
 
     def is_lost(self, member_id: int) -> bool:
-        """Return whether a member was connected before and is not connected now."""
+        """Return whether a member was connected before and no message can be sent to it now."""
 
 
 class Reconfiguration:

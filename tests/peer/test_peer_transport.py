@@ -16,7 +16,7 @@ from etcdpy.peer import listener, probing
 from etcdpy.peer.codec import MessageEncoder
 from etcdpy.peer.listener import PeerListener
 from etcdpy.peer.metrics import PeerMetrics
-from etcdpy.peer.remote_member import PIPELINE_WORKERS, StreamWriter
+from etcdpy.peer.remote_member import PIPELINE_WORKERS, STREAM_KINDS, StreamWriter
 from etcdpy.peer.transport import PeerTransport, drop_redundant
 from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Entry, Message, MessageType, Snapshot
@@ -152,6 +152,24 @@ def run(test: Callable[[], Coroutine[object, object, None]]) -> None:
 
 def heartbeat(to: int, from_: int, term: int = 1) -> Message:
     return Message(MessageType.HEARTBEAT, to=to, from_=from_, term=term)
+
+
+def test_a_member_that_cannot_be_dialled_is_not_lost_while_its_streams_are_open() -> None:
+    async def scenario() -> None:
+        async with pair() as (one, two):
+            await connect(one, two)
+            two.server.close()  # its port refuses connections from now on
+            for kind in STREAM_KINDS:
+                two.transport.find(1).detach(kind)
+            await wait_until(lambda: one.transport.active_since(2) is None)
+            assert not one.transport.is_lost(2)
+            one.transport.send([heartbeat(2, 1, term=9)])
+            assert (await two.member.received.get()).term == 9
+
+            two.transport.remove(1)
+            await wait_until(lambda: one.transport.is_lost(2))
+
+    run(scenario)
 
 
 def test_messages_arrive_in_order_over_both_streams() -> None:

@@ -87,8 +87,8 @@ class SimPeers(LeaderRequests):
         return max(self._process.started_at, other.started_at)
 
     def is_lost(self, member_id: int) -> bool:
-        """Return whether the connection to this member is broken."""
-        return self.active_since(member_id) is None
+        """Return whether no message can be sent to this member."""
+        return self._running(member_id) is None or self._world.network.is_cut(self._id, member_id)
 
     def _running(self, member_id: int) -> Process | None:
         machine = self._world.machines.get(member_id)
