@@ -328,6 +328,12 @@ class RawNode:
         return self._core.role
 
     @property
+    def takes_proposals(self) -> bool:
+        """Whether a proposal would be appended or forwarded: a leader is known and no transfer runs."""
+        core = self._core
+        return core.leader != 0 and core.transferee == 0
+
+    @property
     def commit(self) -> int:
         return self._core.log.committed
 

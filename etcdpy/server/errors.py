@@ -106,7 +106,7 @@ class Timeout(ServerError):
 
 
 class TimeoutDueToLeaderFail(Timeout):
-    """Timeout of a request that arrived shortly before or during an election."""
+    """A request was lost with its leader, or timed out around an election. It may still be applied."""
 
 
 class TimeoutDueToConnectionLost(Timeout):

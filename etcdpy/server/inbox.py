@@ -9,6 +9,8 @@ from etcdpy.raft.errors import ProposalDropped
 from etcdpy.server.apply.repeated_logins import repeat_login
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdpy.raft.messages import ConfChange
     from etcdpy.raft.raw_node import RawNode
 
@@ -19,6 +21,9 @@ PROPOSAL_OVERHEAD_BYTES: Final = 1024
 class Inbox:
     """The data of log entries in the order of their proposal, which is also the order of their timeouts.
 
+    Args:
+        on_taken: called with the entries that raft has taken.
+
     Attributes:
         requests: normal entries, which any leader may append.
         decisions: entries that only this member may append as the leader of one term, with that term.
@@ -26,7 +31,8 @@ class Inbox:
         request_bytes: the memory that `requests` hold.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, on_taken: Callable[[list[bytes]], None]) -> None:
+        self._on_taken = on_taken
         self.requests: deque[bytes] = deque()
         self.decisions: list[tuple[int, bytes]] = []
         self.changes: dict[bytes, ConfChange] = {}
@@ -38,10 +44,12 @@ class Inbox:
 
     def propose_requests(self, node: RawNode) -> None:
         """Pass the requests to raft. They stay here if it refuses them, as during a change of leader."""
+        datas = list(self.requests)
         try:
-            node.propose(list(self.requests))
+            node.propose(datas)
         except ProposalDropped:
             return
+        self._on_taken(datas)
         self.requests.clear()
         self.request_bytes = 0
 
@@ -50,6 +58,7 @@ class Inbox:
         try:
             for data, change in list(self.changes.items()):
                 node.propose_conf_change(change)
+                self._on_taken([data])
                 del self.changes[data]
         except ProposalDropped:
             pass
@@ -62,6 +71,7 @@ class Inbox:
         if current:
             try:
                 node.propose(current)
+                self._on_taken(current)
             except ProposalDropped:
                 # Raft takes them later in this term, or the next leader decides again.
                 self.decisions = [(led_term, data) for data in current]

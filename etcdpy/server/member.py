@@ -34,8 +34,10 @@ from etcdpy.server.errors import (
     TooManyRequests,
     UnreadableEntry,
 )
+from etcdpy.server.forwarded_proposals import ForwardedProposals
 from etcdpy.server.inbox import Inbox
 from etcdpy.server.linearizable_reads import ReadQueue
+from etcdpy.server.lost_proposals import LostProposals
 from etcdpy.server.proposals import PendingProposal, PendingProposals, Result
 from etcdpy.server.report import member_log
 from etcdpy.server.report.counters import MemberMetrics
@@ -136,7 +138,9 @@ class Member:
         self._prioritizes_revokes = config.features["PriorityRequest"]
         self._pending = PendingProposals(self.request_timeout_s)
         self._reads = ReadQueue(request_ids.next, self.request_timeout_s)
-        self._inbox = Inbox()
+        self._lost = LostProposals(self, self._pending)
+        self._inbox = Inbox(self._lost.handed_over)
+        self._forwarded = ForwardedProposals(node, config.election_ticks)
         self.committed = CommittedEntries(self, self._pending)
         self._transfers: list[tuple[int, float, Callable[[Exception | None], None]]] = []
         self._alarm_callbacks: list[Callable[[], None]] = []
@@ -357,12 +361,17 @@ class Member:
         """Process a raft message of another member."""
         if self.is_stopped:
             return
-        if message.type is MessageType.APP:
-            if self.node.commit - self.applied_index > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX:
-                return  # the leader sends the entries again
-        elif message.type is MessageType.PROP and self.state.membership.may_include_3_5:
-            message = repeat_forwarded_login(message)
-        self.node.step(message)
+        self._lost.received(message)
+        if message.type is MessageType.PROP:
+            is_repeated = self.state.membership.may_include_3_5
+            self._forwarded.step(repeat_forwarded_login(message) if is_repeated else message)
+        elif (
+            message.type is MessageType.APP
+            and self.node.commit - self.applied_index > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX
+        ):
+            return  # the leader sends the entries again
+        else:
+            self.node.step(message)
         self.on_work()
 
     def tick(self) -> None:
@@ -371,6 +380,8 @@ class Member:
         now = self.clock()
         self._check_heartbeats(now)
         self._pending.expire(now, self._timeout_error)
+        self._lost.check()
+        self._forwarded.tick()
         self._reads.expire(now)
         context = self._reads.retry(now)
         if context is not None:
@@ -457,6 +468,7 @@ class Member:
     def next_ready(self) -> Ready | None:
         """Pass the requests that have arrived to raft, and return raft's next output, if there is any."""
         node, inbox = self.node, self._inbox
+        self._forwarded.release()
         if inbox.decisions:
             for data in inbox.propose_decisions(node, self._led_term):
                 if (proposal := self._pending.take(data)) is not None:
@@ -492,6 +504,7 @@ class Member:
             self._reads.confirm(read_state.context, read_state.index)
         if ready.committed_entries:
             self.committed.add(ready.committed_entries)
+        self._lost.check()
         if self._reads.confirmed:
             self._reads.release(self.applied_index)
 
@@ -500,6 +513,7 @@ class Member:
     def report_applied(self) -> None:
         """Continue what waits for entries that were applied outside of a turn of the raft loop."""
         self._reads.release(self.applied_index)
+        self._lost.check()
         self.on_applied()
 
     def refresh_configuration(self) -> None:

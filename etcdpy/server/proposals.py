@@ -5,7 +5,7 @@ The constructors are written out because mypyc compiles them, but not those that
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -68,16 +68,18 @@ class RequestIds:
 
 @dataclass(slots=True, eq=False, init=False)
 class PendingProposal:
-    """A proposal that has not been applied yet."""
+    """A proposal that has not been applied yet. `term` is the term in which raft took it, 0 before that."""
 
     data: bytes
     done: Done
     started_at: float
+    term: int
 
     def __init__(self, data: bytes, done: Done, started_at: float) -> None:
         self.data = data
         self.done = done
         self.started_at = started_at
+        self.term = 0
 
 
 class PendingProposals:
@@ -107,6 +109,17 @@ class PendingProposals:
         None means that another member has proposed the entry or that the proposal has timed out.
         """
         return self._by_data.pop(data, None)
+
+    def set_term(self, datas: Iterable[bytes], term: int) -> None:
+        """Record the term in which raft has taken these entries."""
+        for data in datas:
+            proposal = self._by_data.get(data)
+            if proposal is not None:
+                proposal.term = term
+
+    def of_term(self, term: int) -> list[bytes]:
+        """Return the data of the proposals that raft has taken in this term."""
+        return [proposal.data for proposal in self._by_data.values() if proposal.term == term]
 
     def expire(self, now: float, make_error: Callable[[PendingProposal], Exception]) -> None:
         """Fail the proposals that are older than the timeout."""

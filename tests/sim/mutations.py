@@ -20,9 +20,10 @@ from etcdpy.raft.log import Log
 from etcdpy.raft.messages import EntryType, HardState, Message, MessageType, ReadState, Role
 from etcdpy.raft.raw_node import RawNode
 from etcdpy.server import committed_entries
-from etcdpy.server.apply.requests import decode_entry
+from etcdpy.server.apply.requests import decode_entry, kind_of
 from etcdpy.server.committed_entries import CommittedEntries
 from etcdpy.server.linearizable_reads import ReadQueue
+from etcdpy.server.lost_proposals import LostProposals
 from etcdpy.server.member import Member
 from etcdpy.testing.simulation.backend import MemoryBackend
 from etcdpy.testing.simulation.simulator import Failed, Simulator
@@ -98,6 +99,19 @@ def forget_hard_state() -> Any:
         original(self, *arguments, **options)
 
     return patch.object(RawNode, "__init__", start)
+
+
+def propose_twice() -> Any:
+    """A write that is still pending when the leader changes is proposed to the new leader again."""
+
+    def check(self: Any) -> None:
+        member = self._member
+        while self._terms and self._terms[0].number < member.raft_term:
+            for data in self._pending.of_term(self._terms.popleft().number):
+                if kind_of(data) == "put":
+                    member._inbox.add_request(data)
+
+    return patch.object(LostProposals, "check", check)
 
 
 def read_without_quorum() -> Any:
@@ -260,6 +274,7 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
         skip_term_check,
         keep_conflicting_tail,
         forget_hard_state,
+        propose_twice,
         read_without_quorum,
         read_before_applied,
         apply_out_of_order,

@@ -18,6 +18,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.raft.messages import MessageType, Role
+from etcdpy.server.apply.requests import kind_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -69,6 +70,7 @@ class RaftChecker:
         self._configurations = [(len(founding), frozenset(ids))]
         self._votes: dict[tuple[int, int], int] = {}
         self._entries: dict[tuple[int, int], tuple[Entry, int | None]] = {}
+        self._requests: set[bytes] = set()
         # An upper bound of the term in which each entry was committed.
         self._commit_terms = [0] * len(self.committed)
 
@@ -120,6 +122,10 @@ class RaftChecker:
         ):
             names = [f"{id_:x}" for id_ in holders]
             raise Violation(f"{node.id:x} applies {entry}, which only {names} have on disk")
+        # The data contains the id of the request. Logins are repeated on purpose.
+        if entry.data and entry.data in self._requests and kind_of(entry.data) != "authenticate":
+            raise Violation(f"{node.id:x} applies {entry}, whose request is in the log twice")
+        self._requests.add(entry.data)
         committed.append(entry)
         self._commit_terms.append(node.term)
 

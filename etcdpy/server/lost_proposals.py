@@ -1,0 +1,102 @@
+"""Fails the proposals that were lost with their leader, instead of letting them wait for their timeout.
+
+A proposal that raft took in an earlier term is either in the log before the first entry of the new leader, or
+not in the log. So it is lost if it is still pending after this member has applied that entry. There is one
+exception: a former leader that still runs forwards what reaches it late, as after a transfer of leadership.
+Therefore its proposals get some more time, and no proposal is ever made again: it could be applied twice.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.server.apply.requests import kind_of
+from etcdpy.server.errors import TimeoutDueToLeaderFail
+from etcdpy.server.proposals import Result
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from etcdpy.raft.messages import Message
+    from etcdpy.server.member import Member
+    from etcdpy.server.proposals import PendingProposals
+
+_NAME: Final = "lost_proposals"
+
+
+class _Term:
+    """A term in which raft has taken proposals of this member.
+
+    Attributes:
+        heard_at: when the last message of its leader arrived.
+        last_index: the end of the log when no more of the proposals were expected; 0 before that.
+    """
+
+    def __init__(self, number: int, leader: int, heard_at: float) -> None:
+        self.number = number
+        self.leader = leader
+        self.heard_at = heard_at
+        self.last_index = 0
+
+
+class LostProposals:
+    """Knows in which term raft has taken each pending proposal, and fails those of terms that have ended."""
+
+    def __init__(self, member: Member, pending: PendingProposals) -> None:
+        self._member = member
+        self._pending = pending
+        self._terms: deque[_Term] = deque()
+        self._lost: deque[bytes] = deque()
+        self._job = member.scheduler.job(_NAME, self._fail_some, self._lost.__len__)
+
+    def handed_over(self, datas: Iterable[bytes]) -> None:
+        """Record that raft has just taken these proposals."""
+        node = self._member.node
+        self._pending.set_term(datas, node.term)
+        if not self._terms or self._terms[-1].number != node.term:
+            self._terms.append(_Term(node.term, node.leader, self._member.clock()))
+
+    def received(self, message: Message) -> None:
+        """Record a message of another member."""
+        if self._terms:
+            term = self._terms[-1]
+            if message.from_ == term.leader and message.term == term.number:
+                term.heard_at = self._member.clock()
+
+    def check(self) -> None:
+        """Fail the proposals that are known to be lost. Called after applied entries and at each tick."""
+        member, terms = self._member, self._terms
+        while terms and terms[0].number < member.applied_term:
+            term = terms[0]
+            if not term.last_index:
+                if self._may_still_forward(term):
+                    return
+                term.last_index = member.node.last_index
+            if member.applied_index < min(term.last_index, member.node.last_index):
+                return
+            terms.popleft()
+            self._lost.extend(self._pending.of_term(term.number))
+            if self._lost:
+                self._job.wake()
+
+    def _may_still_forward(self, term: _Term) -> bool:
+        member = self._member
+        return (
+            term.leader != member.member_id
+            and not member.connections.is_lost(term.leader)
+            and member.clock() - term.heard_at < member.config.election_timeout_ms / 1000
+        )
+
+    def _fail_some(self) -> bool:
+        member = self._member
+        for _ in range(min(len(self._lost), member.scheduler.rows_max)):
+            proposal = self._pending.take(self._lost.popleft())
+            if proposal is not None:
+                member.metrics.proposals_failed += 1
+                kind = kind_of(proposal.data)
+                if kind:  # etcd counts each request that raft has taken as a success
+                    member.metrics.requests.observe(kind, member.clock() - proposal.started_at)
+                proposal.done(Result(error=TimeoutDueToLeaderFail()))
+        member.on_work()  # the responses are sent at the end of a turn of the raft loop
+        return bool(self._lost)

@@ -1,0 +1,114 @@
+"""A write that was lost with its leader fails early. All other writes succeed across a change of leader."""
+
+import pytest
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.raft.messages import MessageType
+from etcdpy.server.errors import TimeoutDueToLeaderFail
+from tests.server.three_members import ThreeMembers
+
+pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+
+
+def start():
+    cluster = ThreeMembers()
+    leader = cluster.elect()
+    cluster.run_for(3)
+    return cluster, leader, *cluster.others(leader)
+
+
+def put(process, results):
+    process.member.propose("put", pb.PutRequest(key=b"k").SerializeToString(), results.append)
+    process.run_pending()
+
+
+def errors(results):
+    return [result.error and type(result.error) for result in results]
+
+
+def intercept_proposals(process):
+    """Hold forwarded proposals back until the returned function is called."""
+    network, held = process.world.network, []
+    deliver = network.deliver
+    network.deliver = lambda one: held.append(one) if one.type is MessageType.PROP else deliver(one)
+
+    def release():
+        network.deliver = deliver
+        for message in held:
+            deliver(message)
+
+    return release
+
+
+@pytest.mark.parametrize("kind", ["put", "member update"])
+def test_a_lost_write_fails_after_the_first_entry_of_the_next_leader(kind):
+    cluster, leader, follower, other = start()
+    revision, term = follower.member.state.store.revision, leader.node.term
+    cluster.frozen = leader
+    lost, waiting = [], []
+    if kind == "put":
+        put(follower, lost)
+    else:
+        update = pb.MemberUpdateRequest(ID=other.member.member_id, peerURLs=["http://10.0.9.1:2380"])
+        follower.api.change_members(update, lost.append)
+    cluster.run_for(0.1)
+    cluster.disconnect(leader, follower, other)
+    put(follower, waiting)
+    cluster.run_until(lambda: bool(lost) or follower.member.applied_term > term)
+    assert follower.member.applied_term > term
+    cluster.run_for(0.1)
+    assert errors(lost) == [TimeoutDueToLeaderFail]
+    assert errors(waiting) == [None]
+    assert follower.member.state.store.revision == revision + 1
+
+
+def test_a_write_in_the_log_of_the_next_leader_succeeds():
+    cluster, leader, follower, other = start()
+    results, last_index = [], follower.node.last_index
+    put(follower, results)
+    while follower.node.last_index == last_index:
+        cluster.pass_time(0.0002)
+    cluster.frozen = leader
+    cluster.disconnect(leader, follower, other)
+    assert not results
+    cluster.run_until(lambda: bool(results))
+    assert errors(results) == [None]
+
+
+def test_a_write_that_the_former_leader_forwards_late_succeeds():
+    cluster, leader, follower, other = start()
+    release, results = intercept_proposals(follower), []
+    put(follower, results)
+    leader.member.transfer_leadership(other.member.member_id, lambda error: None)
+    cluster.run_for(0.4)
+    assert follower.member.applied_term == other.node.term
+    assert other.member.is_leader
+    release()
+    cluster.run_until(lambda: bool(results))
+    assert errors(results) == [None]
+
+
+def test_a_write_that_the_former_leader_drops_fails_after_an_election_timeout():
+    cluster, leader, follower, other = start()
+    intercept_proposals(follower)
+    results = []
+    put(follower, results)
+    leader.member.transfer_leadership(other.member.member_id, lambda error: None)
+    cluster.run_for(leader.member.config.election_timeout_ms / 1000 + 0.3)
+    assert errors(results) == [TimeoutDueToLeaderFail]
+
+
+def test_each_write_during_a_transfer_is_applied_once():
+    cluster, leader, _, other = start()
+    revision, results = leader.member.state.store.revision, []
+    for number in range(20):
+        if number == 3:
+            leader.member.transfer_leadership(other.member.member_id, lambda error: None)
+        for process in cluster.processes:
+            put(process, results)
+        cluster.pass_time(0.0005)
+    cluster.run_until(lambda: len(results) == 60)
+    assert other.member.is_leader
+    assert errors(results) == [None] * 60
+    cluster.run_for(1)
+    assert leader.member.state.store.revision == revision + 60
