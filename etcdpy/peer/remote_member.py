@@ -131,6 +131,8 @@ class RemoteMember:
         self._metrics = metrics.peer(member_id)
         self._metrics_unknown = metrics.peer(UNKNOWN_PEER)
         self._writers: dict[str, StreamWriter] = {}
+        self._readers: set[str] = set()  # the kinds of stream that are open
+        self._refusing_urls: set[str] = set()
         self._pipeline: deque[Message] = deque()
         self._pipeline_workers = 0
         self._tasks: set[asyncio.Task[None]] = set()
@@ -304,6 +306,7 @@ class RemoteMember:
         url = self._url()
         headers = {**self._headers, RAFT_TO: f"{self.member_id:x}"}
         path = f"/raft/stream/{kind}/{self._local_member.member_id:x}"
+        is_refused = False
         try:
             answer = await self._client.stream(
                 url,
@@ -323,7 +326,14 @@ class RemoteMember:
         except Exception as error:  # noqa: BLE001  # the stream is opened again after any failure
             if not isinstance(error, OSError):  # etcd does not count lost connections as receive failures
                 self._metrics.received_failures += 1
+            is_refused = isinstance(error, ConnectionRefusedError)
             self._deactivate(f"lost stream {kind}: {error}")
+        finally:
+            self._readers.discard(kind)
+            if is_refused:
+                self._refusing_urls.add(url)
+            else:
+                self._refusing_urls.discard(url)
         self._next_url(url)
 
     def _accept_stream(self, kind: str, headers: Mapping[str, str]) -> Callable[[bytes], None] | None:
@@ -332,6 +342,7 @@ class RemoteMember:
         if version is None or version < OLDEST_STREAM_VERSION:
             return None
         self._activate()
+        self._readers.add(kind)
         decoder: AppDecoder | MessageDecoder = (
             AppDecoder(self._local_member.member_id, self.member_id)
             if kind == APP_STREAM
@@ -378,7 +389,18 @@ class RemoteMember:
         has_writer = not self.is_blocked and self._writer(MESSAGE_STREAM) is not None
         return self.was_active and self.active_since is None and not has_writer
 
+    @property
+    def is_gone(self) -> bool:
+        """Whether all URLs of the peer refuse connections and none is open, as when its process has ended."""
+        return (
+            self._refusing_urls.issuperset(self.urls)
+            and not self._readers
+            and not any(writer.is_open for writer in self._writers.values())
+            and not self._metrics.received_snapshots.under_way
+        )
+
     def _activate(self) -> None:
+        self._refusing_urls.clear()
         if self.active_since is None:
             self.active_since = self._loop.time()
             self.was_active = True

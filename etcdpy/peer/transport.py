@@ -116,6 +116,11 @@ class PeerTransport:
         remote = self._remotes.get(member_id)
         return remote is not None and remote.is_lost
 
+    def is_gone(self, member_id: int) -> bool:
+        """Return whether the member's port refuses connections, and no connection with it is open."""
+        remote = self._remotes.get(member_id)
+        return remote is not None and remote.is_gone
+
     def active_count(self) -> int:
         """Return the number of connected members."""
         return sum(remote.active_since is not None for remote in self._remotes.values())

@@ -14,12 +14,13 @@ The member's own vote counts only once it is saved, like the votes of others. Un
 from collections.abc import Callable
 from typing import Final
 
-from . import election, follower, leader
+from . import early_election, election, follower, leader
 from .config import Config
 from .errors import LogDiverged
 from .log import Log
 from .messages import (
     CAMPAIGN_TRANSFER,
+    LEADER_TYPES,
     ConfState,
     Entry,
     HardState,
@@ -32,7 +33,6 @@ from .messages import (
 from .read_only import ReadQueue
 from .tracker import Inflights, ProgressTracker
 
-_FROM_LEADER: Final = frozenset({MessageType.APP, MessageType.HEARTBEAT, MessageType.SNAP})
 _VOTE_REQUESTS: Final = frozenset({MessageType.VOTE, MessageType.PRE_VOTE})
 _WITHOUT_TERM: Final = frozenset({MessageType.PROP, MessageType.READ_INDEX})
 _WITH_OWN_TERM: Final = frozenset(
@@ -76,6 +76,7 @@ class Core:
         # Candidates.
         self.votes: dict[int, bool] = {}
         self.own_votes: list[Message] = []
+        self.early = early_election.EarlyElection()
 
         # Leaders.
         self.transferee = 0
@@ -93,6 +94,8 @@ class Core:
     # ---- time
 
     def tick(self) -> None:
+        if self.early.guard_ticks:
+            self.early.guard_ticks -= 1
         if self.role is Role.LEADER:
             leader.tick(self)
         else:
@@ -101,9 +104,12 @@ class Core:
     # ---- messages in
 
     def step(self, message: Message) -> None:
+        is_vote_request = message.type in _VOTE_REQUESTS
+        if is_vote_request and message.term >= self.term and early_election.ignores(self, message):
+            return
         if message.term != 0 and not self._check_term(message):
             return
-        if message.type in _VOTE_REQUESTS:
+        if is_vote_request:
             election.handle_vote_request(self, message)
             return
         handler = _HANDLERS[self.role].get(message.type)
@@ -124,13 +130,18 @@ class Core:
 
     def _handle_higher_term(self, message: Message) -> bool:
         kind = message.type
-        if kind in _VOTE_REQUESTS and message.context != CAMPAIGN_TRANSFER and self._has_leader_lease():
+        if (
+            kind in _VOTE_REQUESTS
+            and message.context != CAMPAIGN_TRANSFER
+            and self._has_leader_lease()
+            and not early_election.overrides_lease(self, message)
+        ):
             # This member has a live leader, so the candidate was disconnected or removed (thesis 4.2.3).
             self.trace("ignored_vote", candidate=message.from_, candidate_term=message.term)
             return False
         if kind is MessageType.PRE_VOTE or (kind is MessageType.PRE_VOTE_RESP and not message.reject):
             return True  # a pre-vote does not change terms
-        self.become_follower(message.term, message.from_ if kind in _FROM_LEADER else 0)
+        self.become_follower(message.term, message.from_ if kind in LEADER_TYPES else 0)
         return True
 
     def _handle_lower_term(self, message: Message) -> None:
@@ -176,6 +187,7 @@ class Core:
         """Start a pre-vote, which changes neither the term nor the vote (thesis 9.6)."""
         assert self.role is not Role.LEADER, self.term
         self.role = Role.PRE_CANDIDATE
+        self.early.reset()
         self.leader = 0
         self.votes = {}
         self.trace("became_pre_candidate")
@@ -189,7 +201,9 @@ class Core:
 
     def become_leader(self) -> None:
         assert self.role is Role.CANDIDATE, (self.role, self.term)
+        is_early = self.early.is_candidate
         self._reset(self.term)
+        self.early.is_candidate = is_early
         self.role = Role.LEADER
         self.leader = self.id
         own = self.tracker.progress_by_id[self.id]
@@ -210,6 +224,7 @@ class Core:
         self.election_elapsed = self.heartbeat_elapsed = 0
         self.election_timeout = self.config.election_ticks + self.config.randrange(self.config.election_ticks)
         self.votes = {}
+        self.early.reset()
         self.transferee = 0
         self.pending_conf_index = 0
         self.uncommitted_bytes = 0
@@ -249,7 +264,7 @@ class Core:
 
 
 _HANDLERS: Final[dict[Role, dict[MessageType, Handler]]] = {
-    Role.FOLLOWER: {**follower.HANDLERS, MessageType.TIMEOUT_NOW: election.handle_timeout_now},
+    Role.FOLLOWER: {**follower.HANDLERS, **election.FOLLOWER_HANDLERS},
     Role.PRE_CANDIDATE: election.PRE_CANDIDATE_HANDLERS,
     Role.CANDIDATE: election.CANDIDATE_HANDLERS,
     Role.LEADER: leader.HANDLERS,

@@ -10,8 +10,8 @@ from __future__ import annotations
 from enum import Enum
 from typing import TYPE_CHECKING, Final
 
-from . import follower, leader
-from .messages import CAMPAIGN_TRANSFER, Message, MessageType, Role
+from . import early_election, follower, leader
+from .messages import CAMPAIGN_EARLY, CAMPAIGN_TRANSFER, Message, MessageType, Role
 from .tracker import VoteResult
 
 if TYPE_CHECKING:
@@ -19,11 +19,12 @@ if TYPE_CHECKING:
 
 
 class Campaign(Enum):
-    """Kinds of campaign: pre-vote, real vote, and real vote at the leader's request."""
+    """Kinds of campaign: pre-vote, real vote, real vote at the leader's request, early real vote."""
 
     PRE_ELECTION = 1
     ELECTION = 2
     TRANSFER = 3
+    EARLY = 4
 
 
 _RESPONSE_TO: Final = {
@@ -38,6 +39,8 @@ def tick(core: Core) -> None:
     if core.election_elapsed >= core.election_timeout and core.is_promotable:
         core.election_elapsed = 0
         campaign(core)
+    elif early_election.take_turn(core) and _may_campaign(core):
+        _poll_early(core)
 
 
 def campaign(core: Core) -> None:
@@ -46,20 +49,45 @@ def campaign(core: Core) -> None:
 
 def start(core: Core, kind: Campaign) -> None:
     """Start a campaign if this member is allowed to."""
-    if core.role is Role.LEADER or not core.is_promotable:
-        return
-    if core.log.has_conf_change(core.log.applied + 1, core.log.committed):
-        # The votes would be counted by an outdated configuration.
-        core.trace("campaign_refused", reason="unapplied configuration change")
+    if not _may_campaign(core):
         return
     if kind is Campaign.PRE_ELECTION:
         core.become_pre_candidate()
         _request_votes(core, MessageType.PRE_VOTE, core.term + 1)
+    elif kind is Campaign.EARLY:
+        core.become_candidate()
+        core.early.is_candidate = True
+        core.early.guard_ticks = core.config.election_ticks
+        _request_votes(core, MessageType.VOTE, core.term, CAMPAIGN_EARLY)
     else:
         core.become_candidate()
         _request_votes(
             core, MessageType.VOTE, core.term, CAMPAIGN_TRANSFER if kind is Campaign.TRANSFER else b""
         )
+
+
+def _may_campaign(core: Core) -> bool:
+    if core.role is Role.LEADER or not core.is_promotable:
+        return False
+    if core.log.has_conf_change(core.log.applied + 1, core.log.committed):
+        # The votes would be counted by an outdated configuration.
+        core.trace("campaign_refused", reason="unapplied configuration change")
+        return False
+    return True
+
+
+def _poll_early(core: Core) -> None:
+    """Send an early pre-vote. This member stays a follower until it has won it."""
+    core.early.is_polling = True
+    core.votes = {}
+    _request_votes(core, MessageType.PRE_VOTE, core.term + 1, CAMPAIGN_EARLY)
+
+
+def _handle_early_pre_vote_response(core: Core, message: Message) -> None:
+    if core.early.is_polling and not message.reject and message.term == core.term + 1:
+        core.votes[message.from_] = True
+        if core.tracker.vote_result(core.votes) is VoteResult.WON:
+            start(core, Campaign.EARLY)
 
 
 def _request_votes(core: Core, type_: MessageType, term: int, context: bytes = b"") -> None:
@@ -94,6 +122,8 @@ def handle_vote_request(core: Core, message: Message) -> None:
     if granted and is_real:
         core.election_elapsed = 0
         core.vote = message.from_
+    elif granted and message.context == CAMPAIGN_EARLY:
+        early_election.yield_turn(core)
 
 
 # ---- candidates
@@ -111,7 +141,7 @@ def _handle_vote_response(core: Core, message: Message) -> None:
         leader.broadcast_append(core)
 
 
-def handle_timeout_now(core: Core, message: Message) -> None:
+def _handle_timeout_now(core: Core, message: Message) -> None:
     """Take over the leadership at the leader's request.
 
     No pre-vote: the leader knows that the log is complete.
@@ -129,6 +159,10 @@ _COMMON: Final[dict[MessageType, Handler]] = {
     MessageType.APP: _follow,
     MessageType.HEARTBEAT: _follow,
     MessageType.SNAP: _follow,
+}
+FOLLOWER_HANDLERS: Final[dict[MessageType, Handler]] = {
+    MessageType.TIMEOUT_NOW: _handle_timeout_now,
+    MessageType.PRE_VOTE_RESP: _handle_early_pre_vote_response,
 }
 PRE_CANDIDATE_HANDLERS: Final[dict[MessageType, Handler]] = {
     **_COMMON,

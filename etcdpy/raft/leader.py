@@ -282,6 +282,10 @@ def tick(core: Core) -> None:
     if core.heartbeat_elapsed >= core.config.heartbeat_ticks:
         core.heartbeat_elapsed = 0
         broadcast_heartbeat(core, core.reads.newest_context)
+    postponed = core.early.postponed_transfer
+    if postponed is not None:
+        core.early.postponed_transfer = None
+        _handle_transfer(core, postponed)
 
 
 def _check_quorum(core: Core) -> bool:
@@ -362,6 +366,9 @@ def _handle_transfer(core: Core, message: Message) -> None:
     to = message.from_
     progress = core.tracker.progress_by_id.get(to)
     if progress is None or to in core.tracker.learners or to in (core.id, core.transferee):
+        return
+    if core.early.guard_ticks:
+        core.early.postponed_transfer = message
         return
     core.election_elapsed = 0  # the transfer may take one election timeout from now on
     core.transferee = to

@@ -102,11 +102,17 @@ RESPONSE_TYPES: Final = frozenset(
 )
 """Responses. They are dropped if the sender is not in the configuration."""
 
+LEADER_TYPES: Final = frozenset({MessageType.APP, MessageType.HEARTBEAT, MessageType.SNAP})
+"""Types that make their sender known as the leader of their term."""
+
 FORWARDED_TYPES: Final = frozenset({MessageType.PROP, MessageType.READ_INDEX, MessageType.TRANSFER_LEADER})
 """Types that followers forward to the leader. `from_` is the member that sent the message first."""
 
 CAMPAIGN_TRANSFER: Final = b"CampaignTransfer"
 """Context of a vote request in a leadership transfer. It overrides the leader lease."""
+
+CAMPAIGN_EARLY: Final = b"CampaignEarly"
+"""Context of a vote request before the election timeout (`early_election`). etcd ignores the context."""
 
 
 @dataclass(slots=True, init=False)

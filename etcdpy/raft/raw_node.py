@@ -11,7 +11,7 @@ them, because they are saved then. So a member that is the only voter needs no s
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from . import codec, election, leader
+from . import codec, early_election, election, leader
 from .confchange import change_configuration
 from .config import Config
 from .core import Core
@@ -178,6 +178,10 @@ class RawNode:
         """Forget the leader without campaigning, so that others can win a pre-vote at once."""
         self._core.step(Message(MessageType.FORGET_LEADER))
 
+    def report_leader_gone(self, is_gone: bool) -> None:
+        """Report whether the leader's process is gone. Call it before ticks and early vote requests."""
+        early_election.report(self._core, is_gone)
+
     def report_unreachable(self, id_: int) -> None:
         """Report that the transport lost messages to a member."""
         if self._core.role is Role.LEADER:
@@ -326,6 +330,11 @@ class RawNode:
     @property
     def role(self) -> Role:
         return self._core.role
+
+    @property
+    def is_elected_early(self) -> bool:
+        """Whether this member is the leader, elected before the election timeout had passed."""
+        return self._core.role is Role.LEADER and self._core.early.is_candidate
 
     @property
     def takes_proposals(self) -> bool:

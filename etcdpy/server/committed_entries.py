@@ -126,7 +126,7 @@ class CommittedEntries:
             return self._apply_request(entry)
         elif member.is_leader and entry.term == member.raft_term and not member.state.lessor.is_primary:
             # The first entry of this leader's term. From now on it decides when leases expire.
-            member.state.lessor.promote(member.clock(), member.config.election_timeout_ms / 1000)
+            member.state.lessor.promote(member.clock(), member.lease_extension_s)
         return True
 
     def _apply_request(self, entry: Entry) -> bool:

@@ -36,6 +36,7 @@ from etcdpy.server.errors import (
 )
 from etcdpy.server.forwarded_proposals import ForwardedProposals
 from etcdpy.server.inbox import Inbox
+from etcdpy.server.leader_monitor import LeaderMonitor
 from etcdpy.server.linearizable_reads import ReadQueue
 from etcdpy.server.lost_proposals import LostProposals
 from etcdpy.server.proposals import PendingProposal, PendingProposals, Result
@@ -138,6 +139,7 @@ class Member:
         self._prioritizes_revokes = config.features["PriorityRequest"]
         self._pending = PendingProposals(self.request_timeout_s)
         self._reads = ReadQueue(request_ids.next, self.request_timeout_s)
+        self._leader_monitor = LeaderMonitor(self)
         self._lost = LostProposals(self, self._pending)
         self._inbox = Inbox(self._lost.handed_over)
         self._forwarded = ForwardedProposals(node, config.election_ticks)
@@ -189,6 +191,14 @@ class Member:
         return (
             self.is_leader and not self._unconfirmed_pauses and self.clock() - self._ticked_at <= self._late_s
         )
+
+    @property
+    def lease_extension_s(self) -> float:
+        """What this member adds to all leases as a new leader, because the former one may still renew them.
+
+        That can last two election timeouts. Before an ordinary election, the first of them has passed.
+        """
+        return (2 if self.node.is_elected_early else 1) * self.config.election_timeout_ms / 1000
 
     @property
     def pending_proposals(self) -> int:
@@ -361,6 +371,7 @@ class Member:
         """Process a raft message of another member."""
         if self.is_stopped:
             return
+        self._leader_monitor.received(message)
         self._lost.received(message)
         if message.type is MessageType.PROP:
             is_repeated = self.state.membership.may_include_3_5
@@ -376,6 +387,7 @@ class Member:
 
     def tick(self) -> None:
         """Process timeouts. Called once in a heartbeat interval."""
+        self._leader_monitor.report()
         self.node.tick()
         now = self.clock()
         self._check_heartbeats(now)

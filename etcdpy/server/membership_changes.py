@@ -63,6 +63,9 @@ class Connections(Protocol):
     def is_lost(self, member_id: int) -> bool:
         """Return whether a member was connected before and no message can be sent to it now."""
 
+    def is_gone(self, member_id: int) -> bool:
+        """Return whether a member's port refuses connections, and no connection with it is open."""
+
 
 class Reconfiguration:
     """Changes of the cluster's membership that clients request from one member."""

@@ -41,6 +41,9 @@ class ReconnectedPeers:
     def active_since(self, member_id: int) -> float | None:
         return self._active_since
 
+    def is_gone(self, member_id: int) -> bool:
+        return False
+
     def is_lost(self, member_id: int) -> bool:
         return False
 

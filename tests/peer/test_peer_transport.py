@@ -154,6 +154,17 @@ def heartbeat(to: int, from_: int, term: int = 1) -> Message:
     return Message(MessageType.HEARTBEAT, to=to, from_=from_, term=term)
 
 
+def test_a_member_whose_port_accepts_connections_is_not_gone() -> None:
+    async def scenario() -> None:
+        async with pair() as (one, two):
+            await connect(one, two)
+            two.transport.remove(1)
+            await wait_until(lambda: one.transport.is_lost(2))
+            assert not one.transport.is_gone(2)
+
+    run(scenario)
+
+
 def test_a_member_that_cannot_be_dialled_is_not_lost_while_its_streams_are_open() -> None:
     async def scenario() -> None:
         async with pair() as (one, two):
@@ -163,11 +174,12 @@ def test_a_member_that_cannot_be_dialled_is_not_lost_while_its_streams_are_open(
                 two.transport.find(1).detach(kind)
             await wait_until(lambda: one.transport.active_since(2) is None)
             assert not one.transport.is_lost(2)
+            assert not one.transport.is_gone(2)
             one.transport.send([heartbeat(2, 1, term=9)])
             assert (await two.member.received.get()).term == 9
 
             two.transport.remove(1)
-            await wait_until(lambda: one.transport.is_lost(2))
+            await wait_until(lambda: one.transport.is_lost(2) and one.transport.is_gone(2))
 
     run(scenario)
 

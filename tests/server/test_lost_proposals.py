@@ -11,7 +11,7 @@ pytestmark = pytest.mark.patches  # the simulator puts its own disk under the me
 
 
 def start():
-    cluster = ThreeMembers()
+    cluster = ThreeMembers(election_timeout_ms=1000)
     leader = cluster.elect()
     cluster.run_for(3)
     return cluster, leader, *cluster.others(leader)

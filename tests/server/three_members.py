@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
@@ -26,7 +27,7 @@ TICKS_MAX = 1000
 class ThreeMembers:
     """Three members without faults except those that the test causes. The test controls the clock."""
 
-    def __init__(self, rows_max: int = ROWS_MAX) -> None:
+    def __init__(self, rows_max: int = ROWS_MAX, **settings: Any) -> None:
         simulator = Simulator(1, 3)
         simulator.world.rows_max = rows_max
         simulator.world.lazy = 0.0
@@ -37,6 +38,7 @@ class ThreeMembers:
         network.deliver = self._deliver
         for machine in simulator.machines.values():
             machine.speed = disk(0.0)
+            machine.config = replace(machine.config, **settings)
         self.processes = [machine.start() for machine in simulator.machines.values()]
         self.frozen: Process | None = None
         self.unread: list[Any] = []

@@ -114,6 +114,11 @@ def propose_twice() -> Any:
     return patch.object(LostProposals, "check", check)
 
 
+def elect_early_without_longer_leases() -> Any:
+    """A leader that was elected early extends the leases by one election timeout, like any other."""
+    return patch.object(RawNode, "is_elected_early", property(lambda self: False))
+
+
 def read_without_quorum() -> Any:
     """A leader answers reads without confirming with a quorum that it is still the leader."""
 
@@ -275,6 +280,7 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
         keep_conflicting_tail,
         forget_hard_state,
         propose_twice,
+        elect_early_without_longer_leases,
         read_without_quorum,
         read_before_applied,
         apply_out_of_order,
@@ -294,7 +300,7 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
 
 
 # Bugs that few seeds find: a seed that does. The search starts there, to be quick.
-FIRST_SEEDS = {"forward_revocations": 19, "skip_term_check": 28}
+FIRST_SEEDS = {"elect_early_without_longer_leases": 21, "forward_revocations": 19, "skip_term_check": 28}
 
 
 def seeds_until_found(name: str, seeds_max: int = SEEDS_MAX, turns: int = TURNS) -> tuple[int, str]:

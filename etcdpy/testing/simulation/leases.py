@@ -1,7 +1,7 @@
 """Simulated clients with leases, which check that no lease ends too early or too late.
 
-A new leader gives each lease its full TTL again, plus one election timeout. The checks are that a leader
-gives no lease more than that, and that it revokes the lease then.
+A new leader gives each lease its full TTL again, plus one or two election timeouts. The checks are that a
+leader gives no lease more than that, and that it revokes the lease then.
 """
 
 from __future__ import annotations
@@ -34,17 +34,24 @@ class LeaseClient:
     Args:
         choose_process: returns a running member, or None.
         election_s: the election timeout of the members.
+        is_exact: whether no lease may end before the time that was promised.
     """
 
-    def __init__(self, world: World, choose_process: Callable[[], Process | None], election_s: float) -> None:
+    def __init__(
+        self,
+        world: World,
+        choose_process: Callable[[], Process | None],
+        election_s: float,
+        *,
+        is_exact: bool = False,
+    ) -> None:
         self._world = world
         self._clock = world.clock
         self._rng = world.rng
         self._choose_process = choose_process
-        self._election_s = election_s
         # How much earlier than promised a lease may end. A leader that has lost its quorum renews leases
-        # until it notices, and its successor adds only one election timeout.
-        self._early_s = 2 * election_s
+        # until it notices. After a transfer, a restart or slow messages, its successor adds less than that.
+        self._early_s = 0.0 if is_exact else 2 * election_s
         self._ttl_s = 1
         self._lease_id = 0
         self._granted_index = 0
@@ -55,6 +62,8 @@ class LeaseClient:
         self._renewals: dict[float, float] = {}
         """Renewals in progress: send time and timeout."""
         self._is_kept = False
+        self._is_exact = is_exact
+        self._renews_at: Process | None = None
         self.stopped = False
 
     def act(self, _: object = None) -> None:
@@ -62,11 +71,12 @@ class LeaseClient:
         if self._granted_index:
             self._check()
         process = self._choose_process()
-        if self.stopped or self._rng.random() < LEAVES:
+        is_deposed = self._renews_at is not None and not self._renews_at.member.is_leader
+        if self.stopped or is_deposed or self._rng.random() < LEAVES:
             self._is_kept = False
         if process is not None and self._granted_index:
             if self._is_kept:
-                self._renew(process)
+                self._renew(self._renews_at or process)
         elif process is not None and not self.stopped and self._clock.now >= self._promised_until:
             self._grant(process)
         self._clock.later(self._ttl_s / ATTEMPTS * 2 * self._rng.random(), self.act)
@@ -86,6 +96,9 @@ class LeaseClient:
                 self._touched_at = 0.0
                 self._renewals.clear()
                 self._is_kept = True
+                # The worst case for a new leader: the client renews at the old one for as long as it can.
+                leader = self._world.machines.get(member.leader_id) if self._is_exact else None
+                self._renews_at = None if leader is None else leader.process
                 self._attach(process)
 
         request = pb.LeaseGrantRequest(ID=lease_id, TTL=self._ttl_s)
@@ -144,6 +157,10 @@ class LeaseClient:
         lease = lessor.lookup(self._lease_id)
         if lease is None or process.primary_since is None or lease.expires_at == NEVER:
             return
+        left_s = self._promised_until - lease.expires_at
+        is_latest = process.node.term == max(self._world.raft_checker.leader_by_term)
+        if self._is_exact and is_latest and left_s > 0:
+            raise Violation(f"{lease} expires {left_s:.1f} s before its time")
         for sent_at, until in list(self._renewals.items()):
             if until < now:  # no response can arrive any more
                 del self._renewals[sent_at]
@@ -155,10 +172,12 @@ class LeaseClient:
             waited_until = max(paused_until, process.stalled_until)
             touched_at = max(self._touched_at, process.primary_since, waited_until)
             late_s = lease.expires_at - touched_at - lease.ttl
-            if late_s > self._election_s + CALL_DELAY_S_MAX + END_S:
+            if late_s > process.member.lease_extension_s + CALL_DELAY_S_MAX + END_S:
                 raise Violation(f"{lease} expires {late_s:.1f} s too late")
         # A renewal soon after an election can shorten the lease; this takes effect at the end of the longer
         # time.
-        waited_s = now - max(lease.expires_at, process.machine.paused_until) - self._election_s
+        waited_s = (
+            now - max(lease.expires_at, process.machine.paused_until) - process.member.lease_extension_s
+        )
         if waited_s > END_S and not lease.has_expired:
             raise Violation(f"{lease} expired {waited_s:.1f} s ago and was not revoked")

@@ -54,10 +54,18 @@ class SimNetwork:
         self.jitter_s = 0.002
         self.slow = 0.0
         self._cut: set[tuple[int, int]] = set()
+        self._is_refusing = False
 
-    def cut(self, pairs: Iterable[tuple[int, int]]) -> None:
-        """Drop all messages from the first to the second member of each pair; remove all other cuts."""
+    def cut(self, pairs: Iterable[tuple[int, int]], *, is_refusing: bool = False) -> None:
+        """Drop all messages from the first to the second member of each pair; remove all other cuts.
+
+        With `is_refusing`, the connections are also reset and new ones refused, as by a firewall.
+        """
         self._cut = set(pairs)
+        self._is_refusing = is_refusing
+
+    def is_refused(self, sender: int, receiver: int) -> bool:
+        return self._is_refusing and (sender, receiver) in self._cut
 
     @property
     def is_whole(self) -> bool:

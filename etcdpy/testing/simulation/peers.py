@@ -90,6 +90,13 @@ class SimPeers(LeaderRequests):
         """Return whether no message can be sent to this member."""
         return self._running(member_id) is None or self._world.network.is_cut(self._id, member_id)
 
+    def is_gone(self, member_id: int) -> bool:
+        """Return whether this member's port refuses connections: it does not run, or a firewall refuses."""
+        network = self._world.network
+        if network.is_cut(self._id, member_id):
+            return network.is_refused(self._id, member_id)
+        return self._running(member_id) is None
+
     def _running(self, member_id: int) -> Process | None:
         machine = self._world.machines.get(member_id)
         return None if machine is None else machine.process

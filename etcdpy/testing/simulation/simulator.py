@@ -45,6 +45,8 @@ HEARTBEAT_MS = 100
 # Simulated time in which the cluster must be stable after all faults are healed.
 CALM_S = 60.0
 LEASE_CLIENTS = 4
+# One of so many seeds has no other fault than reset connections.
+RESET_SEEDS = 7
 
 
 class Failed(Exception):
@@ -103,7 +105,10 @@ class Simulator:
         choose = partial(self._choose_process, 0)
         self.groups = [GroupClient(self.world, choose, self._pause_s) for _ in range(rng.choice((0, 1, 2)))]
         election_s = self._election_ms / 1000
-        self.lease_clients = [LeaseClient(self.world, choose, election_s) for _ in range(LEASE_CLIENTS)]
+        self.lease_clients = [
+            LeaseClient(self.world, choose, election_s, is_exact=self._only_resets)
+            for _ in range(LEASE_CLIENTS)
+        ]
         self.history_operator = HistoryOperator(self.world, choose, rng.choice((0.1, 0.5)))
         self.operators: list[Operator] = [self.history_operator]
         if rng.random() < 0.5:
@@ -135,6 +140,7 @@ class Simulator:
         self.world.delayed_share = rng.choice((0.0, 0.05, 0.3))
         self._fault_s = rng.choice((0.5, 2.0, 6.0))
         self._weights = [rng.choice((0, 1, most)) for most in _FAULTS.values()]
+        self._weights.append(self.seed // 2 % 3)  # resets
         self._only_pauses = rng.random() < 0.2
         if self._only_pauses:
             # Only pause leaders, for long enough to be replaced, and let them continue.
@@ -153,9 +159,27 @@ class Simulator:
         self._is_strict = rng.random() < 0.3
         # Wait for the leases at the end; this takes as long as the rest of the run.
         self._awaits_leases = rng.random() < 0.2
+        self._only_resets = self.seed % RESET_SEEDS == 0
+        if self._only_resets:
+            self._choose_resets()
+
+    def _choose_resets(self) -> None:
+        """Only make living leaders look dead. Network and disks are quick, so leases are checked exactly."""
+        network = self.network
+        network.loss = network.slow = 0.0
+        network.delay_s = network.jitter_s = 0.002
+        self._only_pauses = False
+        self._fault_s = 2.0
+        self._weights = [int(name == "reset") for name in _NAMES]
+        self._pause_s = 0.3
+        self._election_ms = 10 * HEARTBEAT_MS
+        self._pre_vote = True
+        self._gates = ""  # a checkpoint that is committed after a later renewal shortens the lease
 
     def _speed(self) -> DiskSpeed:
         rng = self.rng
+        if self._only_resets:
+            return DiskSpeed(0.5, 0.001, 0.0)
         return DiskSpeed(
             0.0 if self._only_pauses else rng.choice((0.0, 0.5, 0.95)),
             rng.choice((0.001, 0.01, 0.05)),
@@ -342,7 +366,7 @@ class Simulator:
         """Return a random machine, in half of the cases the leader's."""
         machines = list(self.machines.values())
         leaders = [one for one in machines if one.process and one.process.node.role is Role.LEADER]
-        wants_leader = self._only_pauses or self.rng.random() < 0.5
+        wants_leader = self._only_pauses or self._only_resets or self.rng.random() < 0.5
         return self.rng.choice(leaders if leaders and wants_leader else machines)
 
     def _crash(self, machine: Machine, down_s: float) -> None:
@@ -384,6 +408,19 @@ class Simulator:
         network.cut(pairs)
         self._note("partition", [f"{one:x}>{other:x}" for one, other in pairs])
         self.clock.later(6 * rng.random(), self._heal)
+
+    def _fault_reset(self) -> None:
+        """Reset and refuse the connections of a living member: all, or only those that the others dial."""
+        if not self.network.is_whole:
+            return
+        victim = self._victim()
+        pairs = [(other, victim.id) for other in self.machines if other != victim.id]
+        if self.rng.random() < 0.8:
+            pairs += [(receiver, sender) for sender, receiver in pairs]
+        self.network.cut(pairs, is_refusing=True)
+        self.world.events["reset connections"] += 1
+        self._note("reset", victim.name, len(pairs))
+        self.clock.later(4 * self.rng.random(), self._heal)
 
     def _heal(self, _: object) -> None:
         self._note("heal")
@@ -516,7 +553,7 @@ class Simulator:
 
 # The faults, with their highest weight in a run.
 _FAULTS = {"crash": 3, "blackout": 2, "partition": 8, "pause": 3, "transfer": 3, "disk": 2, "full": 2}
-_NAMES = list(_FAULTS)
+_NAMES = [*_FAULTS, "reset"]
 
 
 def _format_event(event: tuple[Any, ...]) -> str:
