@@ -339,6 +339,11 @@ class Backend:
         return sum(map(len, self._open_values)) + sum(map(len, self._frozen_values))
 
     @property
+    def open_operations(self) -> int:
+        """Number of operations that wait for the next flush."""
+        return sum(map(len, self._open_values))
+
+    @property
     def is_flushing(self) -> bool:
         return self._flushing
 
@@ -458,6 +463,8 @@ class Backend:
             return
         self._flushed_index = self._frozen.consistent_index or self._flushed_index
         self.flushed_batches = self._frozen_batches
+        if self._committer is not None and sum(map(len, self._frozen_values)) > OPERATIONS_MAX:
+            self._committer.submit(self._frozen.discard, ignore)
         self._frozen = Batch()
         self._frozen_values = self._frozen.values
         self._reader.close()

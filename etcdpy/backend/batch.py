@@ -9,6 +9,7 @@ long one when it has become long.
 
 from bisect import bisect_left, insort
 from itertools import islice
+from time import sleep
 from typing import Final
 
 from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
@@ -17,6 +18,8 @@ from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
 INSERT_KEYS_MAX: Final = 32
 # Maximum length of the short list.
 RECENT_KEYS_MAX: Final = 2048
+# Freeing so many changes takes about a millisecond.
+DISCARD_KEYS: Final = 8192
 
 
 class Overlay:
@@ -41,6 +44,15 @@ class Overlay:
             return ordered
         # Sorting two sorted lists only merges them.
         return sorted(ordered + recent) if ordered else recent
+
+    def discard(self) -> None:
+        """Free the changes in parts, between which other threads can run."""
+        values = self.values
+        while values or self._ordered:
+            for _ in range(min(len(values), DISCARD_KEYS)):
+                values.popitem()
+            del self._ordered[-DISCARD_KEYS:]
+            sleep(0)
 
     def _sort_new_keys(self) -> None:
         """Sort the keys that are new since the last scan."""
@@ -84,6 +96,11 @@ class Batch:
     @property
     def is_empty(self) -> bool:
         return not any(self.values)
+
+    def discard(self) -> None:
+        """Free a large batch without holding the interpreter lock for long. Nothing may read it any more."""
+        for overlay in self.overlays:
+            overlay.discard()
 
     def seal(self, index: int, term: int) -> None:
         """Add the index and term of the last raft entry whose effects are in the batch."""

@@ -28,6 +28,9 @@ if TYPE_CHECKING:
     from etcdpy.backend.metrics import BackendMetrics
 
 SORT_RUN_KEYS: Final = 1000
+# Compiled code releases the interpreter lock only in calls of LMDB. So a large batch is sorted and written in
+# parts, each of which takes some milliseconds.
+PART_KEYS: Final = 16_384
 
 
 def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics") -> None:
@@ -41,8 +44,9 @@ def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics")
         with database.env.begin(write=True) as txn:
             for bucket in Bucket:
                 values = batch.values[bucket]
-                if values:
-                    _write_bucket(txn, bucket, database.buckets[bucket], database.tails, values)
+                keys = iter(values)
+                while part := sort_keys(islice(keys, PART_KEYS)):
+                    _write_keys(txn, bucket, database.buckets[bucket], database.tails, values, part)
             written = perf_counter()
     except lmdb.Error as error:
         raise database.explain(error) from error
@@ -51,11 +55,16 @@ def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics")
     metrics.commits_s.observe(ended - started)
 
 
-def _write_bucket(
-    txn: lmdb.Transaction, bucket: Bucket, db: Any, tails: Any, values: dict[bytes, bytes | None]
+def _write_keys(
+    txn: lmdb.Transaction,
+    bucket: Bucket,
+    db: Any,
+    tails: Any,
+    values: dict[bytes, bytes | None],
+    keys: list[bytes],
 ) -> None:
     rows: list[tuple[bytes, bytes]] = []
-    for key in sort_keys(values):
+    for key in keys:
         value = values[key]
         if len(key) > CHUNK:
             if value is None:

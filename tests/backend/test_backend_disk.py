@@ -333,3 +333,16 @@ def test_closing_a_view_frees_its_reader_slot_at_once(tmp_path: Path) -> None:
     backend.flush_sync()
     assert backend.get(Bucket.KEY, b"a") == b"1"
     backend.close()
+
+
+def test_a_large_batch_is_written_in_parts_and_freed_by_the_thread(threaded: Backend, loop: Loop) -> None:
+    keys = [b"%06d" % (number * 7919 % 100_003) for number in range(100_003)]
+    for key in keys:
+        threaded.put(Bucket.INDEX, key, key)
+    threaded.delete(Bucket.INDEX, keys.pop())
+    assert len(list(threaded.items(Bucket.INDEX))) == len(keys)
+    threaded.flush()
+    assert (threaded.open_operations, threaded.pending_operations > len(keys)) == (0, True)
+    loop.run_one()  # the flush
+    loop.run_one()  # freeing the batch
+    assert list(threaded.items(Bucket.INDEX)) == [(key, key) for key in sorted(keys)]

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from etcdpy.server.platform import Timer
     from etcdpy.server.proposals import Result
 
-# With more operations than this not yet on disk, the backend is overloaded and new writes wait.
+# With more operations than this behind the flush in progress, the backend is overloaded and new writes wait.
 OVERLOAD_OPERATIONS = 400_000
 
 
@@ -88,12 +88,12 @@ class BackgroundTasks:
 
     def _maybe_flush(self, now: float) -> None:
         backend = self._member.state.backend
-        self._member.is_overloaded = backend.pending_operations > OVERLOAD_OPERATIONS
         if backend.failure is not None:
             # The unwritten batch would grow without limit. The log contains everything, so nothing is lost.
             self._member.fail("failed to write the backend", backend.failure)
         elif backend.should_flush(now):
             backend.flush()
+        self._member.is_overloaded = backend.open_operations > OVERLOAD_OPERATIONS
 
 
 def _ignore(result: Result) -> None:

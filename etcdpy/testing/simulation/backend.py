@@ -98,7 +98,7 @@ class MemoryBackend:
     quota_bytes = 0
     failure: BackendError | None = None
     path = Path("/member/snap/db")
-    pending_operations = 0
+    pending_operations = open_operations = 0
     # Constant, because every read sees all data.
     open_batch = flushed_batches = 0
 
