@@ -25,6 +25,7 @@ class Config:
     inflight_bytes_max: int = 0  # the same in bytes; 0: no limit
     committed_bytes_max: int = MIB  # committed entries in one Ready; limits how long one apply step takes
     uncommitted_bytes_max: int = 0  # proposals of a leader that are not committed; 0: no limit
+    has_compacted_entries: bool = False  # whether the caller may still have them, for followers that lag
     trace: Callable[[str, Mapping[str, object]], None] | None = None  # receives events and their facts
 
     def __post_init__(self) -> None:

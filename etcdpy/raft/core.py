@@ -82,6 +82,7 @@ class Core:
         self.transferee = 0
         self.pending_conf_index = 0  # until this index is applied, configuration changes are refused
         self.uncommitted_bytes = 0
+        self.lagging: list[int] = []  # followers that wait for compacted entries from the caller
         self.reads = ReadQueue()
         self.postponed_reads: list[Message] = []  # requested before the first commit of this term
 
@@ -228,6 +229,7 @@ class Core:
         self.transferee = 0
         self.pending_conf_index = 0
         self.uncommitted_bytes = 0
+        self.lagging.clear()
         self.reads.clear()
         self.postponed_reads.clear()
         for progress in self.tracker.progress_by_id.values():

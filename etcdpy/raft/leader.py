@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 
     from .core import Core, Handler
 
+# Messages with compacted entries to one follower without a response. Each is read when it is needed.
+COMPACTED_INFLIGHT_MAX: Final = 8
+
 
 # ---- proposals
 
@@ -153,7 +156,7 @@ def broadcast_append(core: Core) -> None:
 
 
 def maybe_send_append(core: Core, to: int, progress: Progress, *, allow_empty: bool) -> bool:
-    """Send a follower its next entries, or a snapshot if they are compacted.
+    """Send a follower its next entries. If they are compacted, request them or send a snapshot.
 
     Return False if nothing was sent.
     """
@@ -168,7 +171,11 @@ def maybe_send_append(core: Core, to: int, progress: Progress, *, allow_empty: b
     previous = progress.next - 1
     previous_term = log.term_at(previous)
     if previous_term is None:
-        return _maybe_send_snapshot(core, to, progress)
+        if not core.config.has_compacted_entries:
+            return maybe_send_snapshot(core, to, progress)
+        if progress.is_active and to not in core.lagging:
+            core.lagging.append(to)
+        return False
     entries: list[Entry] = []
     if progress.next <= log.last_index and not (
         progress.state is ProgressState.REPLICATE and progress.inflights.is_full
@@ -176,11 +183,17 @@ def maybe_send_append(core: Core, to: int, progress: Progress, *, allow_empty: b
         entries = log.entries_from(progress.next, log.last_index, core.config.message_bytes_max)
     if not entries and not allow_empty:
         return False
+    _send_append(core, to, progress, previous_term, entries)
+    return True
+
+
+def _send_append(core: Core, to: int, progress: Progress, previous_term: int, entries: list[Entry]) -> None:
+    log = core.log
     core.send(
         Message(
             MessageType.APP,
             to=to,
-            index=previous,
+            index=progress.next - 1,
             log_term=previous_term,
             entries=entries,
             commit=log.committed,
@@ -189,10 +202,37 @@ def maybe_send_append(core: Core, to: int, progress: Progress, *, allow_empty: b
     size = sum(len(entry.data) for entry in entries) if core.config.inflight_bytes_max else 0
     progress.sent_entries(len(entries), size)
     progress.sent_commit = log.committed
-    return True
 
 
-def _maybe_send_snapshot(core: Core, to: int, progress: Progress) -> bool:
+def next_lagging(core: Core) -> tuple[int, int] | None:
+    """Return a follower that waits for compacted entries and the index before them. Followers take turns."""
+    while core.lagging:
+        to = core.lagging.pop(0)
+        progress = core.tracker.progress_by_id.get(to)
+        if progress is None or progress.is_paused:
+            continue
+        if progress.next <= core.log.compacted_index:
+            core.lagging.append(to)
+            return to, progress.next - 1
+        maybe_send_append(core, to, progress, allow_empty=True)
+    return None
+
+
+def send_compacted(core: Core, to: int, previous_term: int, entries: list[Entry]) -> None:
+    """Send a follower the compacted entries that it waits for."""
+    progress = core.tracker.progress_by_id[to]
+    assert entries[0].index == progress.next, (entries[0].index, progress.next)
+    assert entries[-1].index <= core.log.committed, (entries[-1].index, core.log.committed)
+    # If the window is full, the response to an empty append shows whether messages were lost.
+    _send_append(core, to, progress, previous_term, [] if progress.inflights.is_full else entries)
+    if progress.inflights.is_full or len(progress.inflights) >= COMPACTED_INFLIGHT_MAX:
+        progress.is_flow_paused = True
+
+
+def maybe_send_snapshot(core: Core, to: int, progress: Progress) -> bool:
+    """Send a follower a snapshot instead of compacted entries. Return False if nothing was sent."""
+    if to in core.lagging:
+        core.lagging.remove(to)
     if not progress.is_active:
         return False  # a snapshot is too expensive for a follower that does not respond
     snapshot = core.snapshot

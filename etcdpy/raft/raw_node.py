@@ -309,6 +309,26 @@ class RawNode:
         if index >= core.log.first_index:
             core.log.compact_to(index)
 
+    @property
+    def lagging_followers(self) -> int:
+        """Number of followers that wait for compacted entries (`Config.has_compacted_entries`)."""
+        return len(self._core.lagging)
+
+    def next_lagging_follower(self) -> tuple[int, int] | None:
+        """Return the id of a follower that waits for compacted entries, and the index before the first.
+
+        The caller may respond with `send_compacted_entries` or `send_snapshot`, before any other input.
+        """
+        return leader.next_lagging(self._core)
+
+    def send_compacted_entries(self, id_: int, previous_term: int, entries: list[Entry]) -> None:
+        """Send a lagging follower its next entries. `previous_term` is that of the entry before them."""
+        leader.send_compacted(self._core, id_, previous_term, entries)
+
+    def send_snapshot(self, id_: int) -> None:
+        """Send a lagging follower a snapshot, because its next entries are not available."""
+        leader.maybe_send_snapshot(self._core, id_, self._core.tracker.progress_by_id[id_])
+
     # ---- state
 
     @property
@@ -357,6 +377,10 @@ class RawNode:
     @property
     def last_index(self) -> int:
         return self._core.log.last_index
+
+    @property
+    def saved_index(self) -> int:
+        return self._core.log.stable
 
     @property
     def log_bytes(self) -> int:

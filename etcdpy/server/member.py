@@ -496,6 +496,8 @@ class Member:
             context = self._reads.next_round(self.clock())
             if context is not None:
                 node.read_index(context)
+        if node.lagging_followers:
+            self.background.catch_up.wake()
         return node.ready() if node.has_ready() else None
 
     def _can_propose(self) -> bool:

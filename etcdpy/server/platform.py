@@ -35,6 +35,10 @@ class Limits:
     message_bytes_max: int = MIB
     inflight_messages_max: int = 512
     checkpoint_interval_s: int = CHECKPOINT_INTERVAL_S
+    # A lower --snapshot-count or --snapshot-catchup-entries asks for early snapshots: followers
+    # are then not served from the write-ahead log.
+    catch_up_snapshot_count_min: int = 10_000
+    catch_up_entries_min: int = 5_000
 
 
 DEFAULT_LIMITS = Limits()

@@ -1,5 +1,6 @@
 """The write-ahead log and the raft snapshot files, in etcd's formats."""
 
+from etcdpy.wal.entry_reader import EntryReader, EntryUnavailable
 from etcdpy.wal.errors import (
     CorruptRecord,
     CorruptSnapshot,
@@ -19,6 +20,8 @@ from etcdpy.wal.snapshot_files import SnapshotFiles, decode_snapshot, encode_sna
 
 __all__ = [
     "Log",
+    "EntryReader",
+    "EntryUnavailable",
     "Recovered",
     "SnapshotRecord",
     "SnapshotFiles",

@@ -47,6 +47,10 @@ class Files(Protocol):
 
     def read(self, path: Path) -> bytes: ...
 
+    def read_at(self, path: Path, offset: int, size: int) -> bytes:
+        """Return `size` bytes from this offset on, fewer at the end of the file."""
+        ...
+
     def rename(self, source: Path, target: Path) -> None: ...
 
     def remove(self, path: Path) -> None: ...
@@ -118,6 +122,12 @@ class RealFiles:
 
     def read(self, path: Path) -> bytes:
         return path.read_bytes()
+
+    def read_at(self, path: Path, offset: int, size: int) -> bytes:
+        with path.open("rb", buffering=0) as file:
+            # A size from a damaged length field must not decide how much memory is allocated.
+            left = max(os.fstat(file.fileno()).st_size - offset, 0)
+            return os.pread(file.fileno(), min(size, left), offset)
 
     def rename(self, source: Path, target: Path) -> None:
         os.rename(source, target)

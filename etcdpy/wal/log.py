@@ -18,6 +18,7 @@ from contextlib import contextmanager
 from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.wal.entry_reader import EntryReader, Runs
 from etcdpy.wal.errors import LogExists, LogFailed
 from etcdpy.wal.files import Files, RealFiles, write_all
 from etcdpy.wal.metrics import WalMetrics
@@ -68,6 +69,7 @@ class Log:
         self._segments_max = segments_max
         # Needed segments and their descriptors, oldest first.
         self._segments: list[tuple[SegmentName, int]] = []
+        self._runs = Runs()
         self._offset = 0
         self._written_to = 0  # the end of the zeros that were written ahead
         self._crc = 0
@@ -123,8 +125,11 @@ class Log:
         """Write (index, encoded entry) pairs, then the hard state. With `sync`, also fsync them."""
         self._prepare_write()
         frames, crc, last_index = self._encode(entries, hard_state)
+        offset, crc_before = self._offset, self._crc
         if frames:
             self._write(b"".join(frames), crc)
+        if entries:
+            self._runs.add(entries[0][0], last_index, self._segments[-1][0], offset, crc_before)
         self.last_index = last_index
         if hard_state is not None:
             self._hard_state = hard_state
@@ -192,6 +197,14 @@ class Log:
             raise self._fail(error) from error
         self.metrics.syncs_s.observe(perf_counter() - started)
         self._unsynced = False
+
+    def entry_reader(self) -> EntryReader:
+        """Return a reader for the entries appended since the log was opened. Any thread may use it."""
+        return EntryReader(self._files, self.directory, self._runs)
+
+    def forget_entries(self) -> None:
+        """Hide all entries so far from readers. Those before a received snapshot may not be committed."""
+        self._runs.clear()
 
     def release_to(self, index: int) -> None:
         """Remove segments that only have entries up to `index`, except the number of segments to keep.
@@ -380,4 +393,5 @@ class Log:
         for name in unneeded:
             self._files.remove(self.directory / str(name))
         if unneeded:
+            self._runs.remove_to(unneeded[-1])
             self._files.sync_directory(self.directory)

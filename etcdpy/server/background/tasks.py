@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from etcdpy.server.background.catch_up import CatchUp
 from etcdpy.server.background.cluster_version import PeerVersions, VersionMonitor
 from etcdpy.server.background.compaction import Compactions
 from etcdpy.server.background.lease_expiry import LeaseExpiry
@@ -44,6 +45,7 @@ class BackgroundTasks:
         self.compactions = Compactions(member, timer)
         self.watch_delivery = WatchDelivery(member, timer)
         self.corruption = corruption
+        self.catch_up = CatchUp(member, storage)
         self._leases = LeaseExpiry(member)
         self._versions = VersionMonitor(member, peers)
         self._snapshots = RaftSnapshots(member, storage, disk)

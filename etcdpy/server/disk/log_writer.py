@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import HardState, Ready
     from etcdpy.server.disk.kernel_sync import KernelSync
-    from etcdpy.wal import Log, SnapshotFiles
+    from etcdpy.wal import EntryReader, Log, SnapshotFiles
     from etcdpy.wal.metrics import SnapshotFilesMetrics, WalMetrics
 
     Job = Callable[[], None]
@@ -138,8 +138,17 @@ class RaftStorage:
         if ready.snapshot is None:
             return LogWrite(self._log, entries, encoded, sync=ready.must_sync)
         snapshot = Snapshot.FromString(raft_codec.encode_snapshot(ready.snapshot))
-        # The hard state says that the snapshot is committed; until then the log's reader ignores it.
-        return self._snapshot_job(snapshot, lambda: self._log.append(entries, encoded, sync=True))
+
+        def append() -> None:
+            self._log.forget_entries()
+            # The hard state says that the snapshot is committed; until then the log's reader ignores it.
+            self._log.append(entries, encoded, sync=True)
+
+        return self._snapshot_job(snapshot, append)
+
+    def entry_reader(self) -> EntryReader:
+        """Return a reader for saved entries, which may be used on the event loop."""
+        return self._log.entry_reader()
 
     def snapshot_job(self, snapshot: Snapshot) -> Callable[[], None]:
         """Return a job that saves a raft snapshot and releases the log segments that it covers.

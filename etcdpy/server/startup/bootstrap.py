@@ -225,6 +225,8 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         message_bytes_max=limits.message_bytes_max,
         inflight_messages_max=limits.inflight_messages_max,
         committed_bytes_max=limits.message_bytes_max,
+        has_compacted_entries=config.snapshot_count >= limits.catch_up_snapshot_count_min
+        and config.snapshot_catchup_entries >= limits.catch_up_entries_min,
     )
     node = _recovered_node(raft_config, snapshot, recovered, state)
     log.info(

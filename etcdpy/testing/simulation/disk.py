@@ -169,6 +169,9 @@ class SimDisk:
     def read(self, path: Path) -> bytes:
         return bytes(self._file(path).content)
 
+    def read_at(self, path: Path, offset: int, size: int) -> bytes:
+        return bytes(self._file(path).content[offset : offset + size])
+
     def write(self, path: Path, content: bytes) -> None:
         """Replace a file and its synced content. For tests; the member does not call this."""
         directory = self._directory(path.parent)

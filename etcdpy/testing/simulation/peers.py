@@ -60,6 +60,8 @@ class SimPeers(LeaderRequests):
             if kind is MessageType.SNAP:
                 self._send_snapshot(message)
             else:
+                if kind is MessageType.APP and message.index < self._process.node.first_index - 1:
+                    self._world.events["entries from the write-ahead log"] += 1
                 network.send(self._id, message)
 
     def _send_snapshot(self, message: Message) -> None:

@@ -137,6 +137,10 @@ class Simulator:
             # connection they cannot.
             inflight_messages_max=rng.choice((1, 4, 32)),
         )
+        if self.seed % 3:  # the other runs send more snapshots
+            self.world.limits = replace(
+                self.world.limits, catch_up_snapshot_count_min=0, catch_up_entries_min=0
+            )
         self.world.delayed_share = rng.choice((0.0, 0.05, 0.3))
         self._fault_s = rng.choice((0.5, 2.0, 6.0))
         self._weights = [rng.choice((0, 1, most)) for most in _FAULTS.values()]

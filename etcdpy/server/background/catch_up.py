@@ -1,0 +1,78 @@
+"""Sends entries from the write-ahead log to followers that lag behind the log in memory.
+
+That costs much less than a snapshot of a large database, and the follower keeps serving its clients. A
+follower whose entries are not in the write-ahead log either gets a snapshot.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.raft import codec as raft_codec
+from etcdpy.wal import EntryUnavailable
+
+if TYPE_CHECKING:
+    from etcdpy.server.disk.log_writer import RaftStorage
+    from etcdpy.server.member import Member
+    from etcdpy.wal import EntryReader
+
+
+class _Follower:
+    """The reader for one follower, and index and term of the last entry that it has read."""
+
+    def __init__(self, reader: EntryReader) -> None:
+        self.reader = reader
+        self.index = -1
+        self.term = 0
+
+
+class CatchUp:
+    """The job that reads compacted entries for raft. One step sends one message to one follower."""
+
+    def __init__(self, member: Member, storage: RaftStorage) -> None:
+        self._member = member
+        self._storage = storage
+        self._followers: dict[int, _Follower] = {}
+        self._job = member.scheduler.job("catch_up", self._step, lambda: member.node.lagging_followers)
+
+    def wake(self) -> None:
+        """Start the job, because raft waits for compacted entries."""
+        self._job.wake()
+
+    def _step(self) -> bool:
+        member, node = self._member, self._member.node
+        wanted = node.next_lagging_follower()
+        if wanted is None:
+            return False
+        follower_id, previous = wanted
+        try:
+            self._send(follower_id, previous)
+        except EntryUnavailable as error:
+            self._followers.pop(follower_id, None)
+            member.log.info("follower needs a snapshot", to=f"{follower_id:x}", reason=str(error))
+            node.send_snapshot(follower_id)
+        member.on_work()
+        return node.lagging_followers > 0
+
+    def _send(self, follower_id: int, previous: int) -> None:
+        """Read the next entries after the index `previous`, and pass them to raft."""
+        node = self._member.node
+        follower = self._followers.get(follower_id)
+        if follower is None:
+            follower = self._followers[follower_id] = _Follower(self._storage.entry_reader())
+        # A message also contains the term of the entry before its first.
+        low = previous + 1 if follower.index == previous else previous
+        # Compacted entries are committed. At an index that is not saved, the log may have a replaced entry.
+        high = min(node.first_index - 1, node.saved_index)
+        if low > high:
+            raise EntryUnavailable(f"entry {low} is not saved yet")
+        entries = raft_codec.decode_entries(follower.reader.read(low, high, self._member.scheduler.rows_max))
+        if not entries:
+            return
+        assert (entries[0].index, entries[-1].index) == (low, low + len(entries) - 1), (low, len(entries))
+        previous_term = entries[0].term if low == previous else follower.term
+        follower.index, follower.term = entries[-1].index, entries[-1].term
+        if low == previous:
+            del entries[0]
+        if entries:
+            node.send_compacted_entries(follower_id, previous_term, entries)
