@@ -15,6 +15,7 @@ import time
 from typing import TYPE_CHECKING
 
 from etcdpy.mvcc import Event, EventType
+from etcdpy.mvcc.compaction import ReadHold
 from etcdpy.mvcc.watch import Watcher, WatchHub
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import ResponseHeader, WatchResponse
@@ -31,6 +32,7 @@ class BenchStore:
     def __init__(self) -> None:
         self.revision = 1
         self.compact_revision = -1
+        self.rows_max = 1024
         self.history: list[tuple[int, list[Event]]] = []
 
     def put(self, key: bytes) -> list[Event]:
@@ -49,8 +51,14 @@ class BenchStore:
     def previous(self, event: Event, /) -> bytes | None:
         return event.kv
 
-    def events_between(self, start: int, end: int, /) -> Iterator[tuple[int, list[Event]]]:
-        return iter(self.history[start - 2 : end - 1])
+    def held_previous(self, event: Event, /) -> bytes | None:
+        return event.kv
+
+    def hold(self, revision: int, /) -> ReadHold:
+        return ReadHold(set(), revision)
+
+    def events_between(self, start: int, end: int, /) -> Iterator[Event]:
+        return (self.history[revision - 2][1][0] for revision in range(start, end + 1))
 
 
 class FramingSink:

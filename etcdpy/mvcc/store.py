@@ -13,7 +13,7 @@ from typing import Final
 
 from etcdpy.backend import Backend, Bucket
 from etcdpy.backend.reader import AFTER, PIECE_ROWS_MIN
-from etcdpy.mvcc.compaction import Compactor
+from etcdpy.mvcc.compaction import Compactor, ReadHold
 from etcdpy.mvcc.errors import Compacted, FutureRevision, RangeTooLarge
 from etcdpy.mvcc.hash import HashAllJob, HashKV, HashKVJob, run_job
 from etcdpy.mvcc.history_migration import migrate_history
@@ -31,7 +31,7 @@ from etcdpy.mvcc.metrics import StoreMetrics
 from etcdpy.mvcc.paged_range import PAGE_ROWS, PagedRange
 from etcdpy.mvcc.range_cache import RangeCache
 from etcdpy.mvcc.ranges import RangeResult, Ranges, Values, range_bound, without_values
-from etcdpy.mvcc.records import DELETE, PUT, Event, encode_main, is_tombstone, key_of, main_of
+from etcdpy.mvcc.records import DELETE, PUT, REVISION_BYTES, Event, encode_main, is_tombstone, key_of, main_of
 from etcdpy.mvcc.txn import WriteTxn
 from etcdpy.wire.protobuf import encode_varint
 
@@ -39,6 +39,9 @@ _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
 _ATTACHMENTS: Final = Bucket.ATTACHMENTS.value
 _CREATE_REVISION_TAG: Final = b"\x10"
+_RECORD_PAGE_ROWS_MIN: Final = 16
+_RECORD_PAGE_ROWS_MAX: Final = 256
+_RECORD_PAGE_BYTES: Final = 2 * 1024 * 1024
 
 
 class Store:
@@ -282,32 +285,49 @@ class Store:
             return self.backend.get(_KEY, before)
         return self.get_at(event.key, event.mod_revision - 1)
 
-    def events_between(self, start_revision: int, end_revision: int) -> Iterator[tuple[int, list[Event]]]:
-        """Yield each revision from start to end, both included, that still has records, with its events."""
+    def held_previous(self, event: Event) -> bytes | None:
+        """As `previous`, also after a compaction. The caller holds the revision before the event."""
+        entry = None if event.create else self.backend.get(_INDEX, event.key)
+        if entry is not None:
+            entry = entry_before(self.backend, entry, encode_main(event.mod_revision))
+        if entry is None or len(entry) == TOMBSTONE_BYTES:
+            return None
+        return self.backend.get(_KEY, entry[:REVISION_BYTES])
+
+    def hold(self, revision: int) -> ReadHold:
+        """Keep compactions from removing what reads at `revision` or later need."""
+        return self.compactor.hold(revision)
+
+    def events_between(self, start_revision: int, end_revision: int) -> Iterator[Event]:
+        """Yield the events from start to end, both included, in order. Writes may come between."""
         if start_revision > end_revision:
             return
         prefix = encode_main(start_revision)
         main, created_now = start_revision, _CREATE_REVISION_TAG + encode_varint(start_revision)
-        events: list[Event] = []
-        for revision, kv in self.backend.items(_KEY, prefix, encode_main(end_revision + 1)):
+        for revision, kv in self._paged_records(prefix, encode_main(end_revision + 1)):
             if not revision.startswith(prefix):
-                if events:
-                    yield main, events
-                prefix, events = revision[:8], []
+                prefix = revision[:8]
                 main = main_of(prefix)
                 created_now = _CREATE_REVISION_TAG + encode_varint(main)
             key = key_of(kv)
             if not key:
                 continue  # The empty record by which a restore raises the revision.
             if is_tombstone(revision):
-                events.append(Event(DELETE, key, kv, main, False, 0, None))
+                yield Event(DELETE, key, kv, main, False, 0, None)
             else:
                 # The create revision follows the key. If it is this revision, the put has created the key.
                 key_end = 1 + len(encode_varint(len(key))) + len(key)
-                create = kv.startswith(created_now, key_end)
-                events.append(Event(PUT, key, kv, main, create, 0, None))
-        if events:
-            yield main, events
+                yield Event(PUT, key, kv, main, kv.startswith(created_now, key_end), 0, None)
+
+    def _paged_records(self, start: bytes, end: bytes) -> Iterator[Row]:
+        """Yield records in order. A page has fewer rows if the values of the one before were large."""
+        position: bytes | None = start
+        size = _RECORD_PAGE_ROWS_MIN
+        while position is not None:
+            rows, position = self.backend.page(_KEY, position, end, min(size, self.rows_max))
+            yield from rows
+            page_bytes = sum([len(row[1]) for row in rows])
+            size = max(1, min(4 * size, _RECORD_PAGE_ROWS_MAX, size * _RECORD_PAGE_BYTES // (page_bytes + 1)))
 
     def attached_leases(self) -> Iterator[tuple[int, bytes]]:
         """Yield all (lease, key) pairs of live keys."""

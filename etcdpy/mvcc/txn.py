@@ -37,18 +37,21 @@ if TYPE_CHECKING:
 
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
+# The deleted keys that one of `WriteTxn.key_spans` stands for.
+_SPAN_EVENTS: Final = 256
 
 
 class WriteTxn:
     """An open write transaction. `Store.begin` creates it, `end` closes it, and there is one at a time."""
 
-    __slots__ = ("_backend", "_changes", "_events", "_main", "_metrics", "_operations", "_store")
+    __slots__ = ("_backend", "_changes", "_events", "_main", "_metrics", "_operations", "_spans", "_store")
 
     def __init__(self, store: "Store") -> None:
         self._store = store
         self._backend = store.backend
         self._main = store.revision + 1
         self._events: list[Event] = []
+        self._spans: list[tuple[bytes, bytes]] | None = None
         self._changes = 0
         self._metrics = store.metrics
         self._operations = 0
@@ -79,7 +82,19 @@ class WriteTxn:
     def drop_events(self, events_max: int) -> None:
         """Free the events so far if they are more than `events_max`. The store has them, too."""
         if self._changes > events_max:
+            self._spans = self.key_spans()
             self._events = []
+
+    def key_spans(self) -> list[tuple[bytes, bytes]]:
+        """Return pairs of a first and a last key, between which all changed keys lie."""
+        spans = self._spans or []
+        for start in range(0, len(self._events), _SPAN_EVENTS):
+            events = self._events[start : start + _SPAN_EVENTS]
+            deleted = [event.key for event in events if event.type == DELETE]
+            if deleted:
+                spans.append((min(deleted), max(deleted)))
+            spans += [(event.key, event.key) for event in events if event.type != DELETE]
+        return spans
 
     def finish_checks(self) -> None:
         """Count the reads of the compares and validations as a separate transaction, as etcd does."""

@@ -12,6 +12,10 @@ A watcher is in one of five states:
 A watcher that falls behind reads the missed revisions from the store before it is synced again, so no event
 is lost or repeated.
 
+No call takes long. Responses for more watchers than one step serves wait in an *outbox*. A revision with too
+many events is *put off*: its watchers become unsynced, and compactions wait for them. `catch_up` empties the
+outbox before it reads the store, so a watcher's responses stay in order.
+
 The hub runs on the event loop's thread and uses neither clock nor socket: responses go to a `WatchSink`, the
 time is an argument of `tick`, and the owner of the loop calls `catch_up` while `has_unsynced`. `watch` never
 calls the sink of the new watcher, so the sink can announce the watcher before its first event.
@@ -19,18 +23,21 @@ calls the sink of the new watcher, so the sink can announce the watcher before i
 
 from __future__ import annotations
 
-import heapq
-from bisect import bisect_left
+from collections import deque
+from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from etcdpy.mvcc.interval_tree import OPEN_END
 from etcdpy.mvcc.watch_events import EncodedEvents, EventEncoder
+from etcdpy.mvcc.watch_history import HistoryPass
 from etcdpy.mvcc.watcher import EmptyWatchRange, WatchableStore, Watcher, WatchSink, WatchState
 from etcdpy.mvcc.watcher_index import WatcherGroup, WatcherIndex
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
+    from etcdpy.mvcc.compaction import ReadHold
     from etcdpy.mvcc.records import Event
 
 __all__ = [
@@ -44,11 +51,14 @@ __all__ = [
     "NO_DELETE",
 ]
 
-# Limits of one `catch_up`: revisions read, bytes of key-values read, watchers served. Together they bound the
-# time for which it occupies the event loop, and its memory.
-CATCH_UP_REVISIONS_MAX: Final = 1000
-CATCH_UP_BYTES_MAX: Final = 8 * 1024 * 1024
+# The rows or responses of one step, unless the store allows fewer.
+STEP_ROWS_MAX: Final = 1024
+# The watchers of a pass that reads several revisions.
 CATCH_UP_WATCHERS_MAX: Final = 512
+# Passes over large revisions that run at the same time. Each has the events of its revision in memory.
+LARGE_PASSES_MAX: Final = 4
+# Revisions are put off while more matches of an event and a group than this many steps' rows are not sent.
+UNSENT_STEPS_MAX: Final = 32
 PROGRESS_INTERVAL_S: Final = 600.0
 # Events of several revisions are joined into one response up to this size; clients limit their messages.
 PENDING_BYTES_MAX: Final = 64 * 1024
@@ -59,25 +69,36 @@ NO_PUT: Final = 0
 NO_DELETE: Final = 1
 
 
-class _History:
-    """The older events of one group: encoded fields, and the revision of each."""
-
-    __slots__ = ("fields", "revisions")
-
-    def __init__(self) -> None:
-        self.revisions: list[int] = []
-        self.fields: list[bytes] = []
-
-
 class _PendingEvents:
-    """The encoded events of some revisions that `flush` will deliver to one group."""
+    """The encoded events of some revisions for one group.
 
-    __slots__ = ("fields", "first_revision", "revision", "size")
+    Attributes:
+        watchers: the receivers, from the time at which it enters the outbox.
+        sent: how many of them have been served.
+    """
+
+    __slots__ = ("events", "fields", "first_revision", "revision", "sent", "size", "watchers")
 
     def __init__(self, revision: int, fields: list[bytes], size: int) -> None:
         self.first_revision = self.revision = revision
         self.fields = fields
         self.size = size
+        self.watchers: tuple[Watcher, ...] = ()
+        self.sent = 0
+        self.events: EncodedEvents | None = None
+
+
+class _ProgressCheck:
+    """A request for progress in the outbox, behind all responses up to `revision`."""
+
+    __slots__ = ("done", "revision", "watchers")
+
+    def __init__(
+        self, watchers: Iterable[Watcher], revision: int, done: Callable[[int | None], None]
+    ) -> None:
+        self.watchers = watchers
+        self.revision = revision
+        self.done = done
 
 
 class WatchHub:
@@ -85,7 +106,7 @@ class WatchHub:
 
     Attributes:
         pending_revisions: the number of revisions with events for `flush` to deliver.
-        on_unsynced: called when the first watcher falls behind, so that the owner can schedule `catch_up`.
+        on_unsynced: called when `catch_up` gets work, so that the owner can schedule it.
     """
 
     def __init__(self, store: WatchableStore, *, progress_interval_s: float = PROGRESS_INTERVAL_S) -> None:
@@ -93,11 +114,17 @@ class WatchHub:
         self._revision = store.revision
         self._progress_interval_s = progress_interval_s
         self._synced = WatcherIndex()
-        # Empty whenever watchers are added, removed or inspected.
         self._pending: dict[WatcherGroup, _PendingEvents] = {}
         self.pending_revisions = 0
+        self._outbox: deque[_PendingEvents | _ProgressCheck] = deque()
+        self._is_sending = False  # from the start of a flush until the outbox is empty
+        self._unsent_matches = 0
         self._waiting: dict[int, dict[Watcher, None]] = {}
-        self._unsynced: dict[Watcher, None] = {}
+        self._unsynced: dict[int, dict[Watcher, None]] = {}  # by their next revision
+        self._arrivals: dict[Watcher, None] = {}  # the same watchers, in the order in which they fell behind
+        self._passes: deque[HistoryPass] = deque()
+        self._turn = 0
+        self._holders: dict[ReadHold, int] = {}  # the number of watchers of each hold
         self._victims: dict[WatchSink, dict[Watcher, None]] = {}
         # When each watcher is due for a progress response. The interval is the same for all, so they are in
         # the order in which they are due.
@@ -113,6 +140,10 @@ class WatchHub:
     # State.
 
     @property
+    def _rows_max(self) -> int:
+        return min(self._store.rows_max, STEP_ROWS_MAX)
+
+    @property
     def revision(self) -> int:
         """The last published revision."""
         return self._revision
@@ -120,7 +151,7 @@ class WatchHub:
     @property
     def has_unsynced(self) -> bool:
         """Whether `catch_up` has work."""
-        return bool(self._unsynced)
+        return bool(self._unsynced or self._passes) or self._is_sending
 
     @property
     def synced_watchers(self) -> int:
@@ -130,22 +161,12 @@ class WatchHub:
     @property
     def slow_watchers(self) -> int:
         """The number of watchers that are behind: unsynced and victims."""
-        return len(self._unsynced) + sum(map(len, self._victims.values()))
+        return len(self._arrivals) + sum(map(len, self._victims.values()))
 
     @property
     def streams(self) -> int:
         """The number of open streams."""
         return len(self._new_streams) + len(self._intervals)
-
-    def progress_revision(self, watchers: Iterable[Watcher]) -> int | None:
-        """Return the revision that all these watchers have reached, None if one is behind."""
-        self.flush()
-        has_watchers = False
-        for watcher in watchers:
-            if not self._is_current(watcher):
-                return None
-            has_watchers = True
-        return self._revision if has_watchers else None
 
     # Streams and watchers.
 
@@ -195,6 +216,7 @@ class WatchHub:
             fragment=fragment,
         )
         if start_revision in (0, self._revision + 1):
+            self.flush()
             self._set_synced(watcher)
         elif start_revision <= self._revision:
             self._set_unsynced(watcher)
@@ -208,17 +230,8 @@ class WatchHub:
     def cancel(self, watcher: Watcher) -> None:
         """Remove a watcher. A closed one is not an error."""
         self.flush()
-        match watcher.state:
-            case WatchState.SYNCED:
-                self._synced.remove(watcher)
-            case WatchState.WAITING:
-                _discard(self._waiting, watcher.start_revision, watcher)
-            case WatchState.UNSYNCED:
-                del self._unsynced[watcher]
-            case WatchState.VICTIM:
-                _discard(self._victims, watcher.sink, watcher)
-            case WatchState.CLOSED:
-                pass
+        self._remove(watcher)
+        self._release(watcher)
         watcher.state = WatchState.CLOSED
         self._new_progress_watchers.pop(watcher, None)
         self._progress_due_at.pop(watcher, None)
@@ -229,6 +242,8 @@ class WatchHub:
         """Deliver the events of one revision at once."""
         self.collect(revision, events)
         self.flush()
+        while self._is_sending:
+            self._send_some()
 
     def collect(self, revision: int, events: Sequence[Event]) -> None:
         """Encode the events of one revision for the next `flush`.
@@ -238,30 +253,75 @@ class WatchHub:
         """
         assert revision == self._revision + 1, f"revision {revision} published after {self._revision}"
         self._revision = revision
-        if self._waiting:
-            for watcher in self._waiting.pop(revision, ()):
-                self._set_synced(watcher)
+        if self._waiting and revision in self._waiting:
+            self._start_waiting(revision)
         if not self._synced.size:
             return
         positions_by_group: dict[WatcherGroup, list[int]] = {}
+        matches_max = UNSENT_STEPS_MAX * self._rows_max
         for position, event in enumerate(events):
-            for group in self._synced.find(event.key):
-                if group.accepts(event.type):
+            if self._unsent_matches > matches_max:
+                self._fall_behind(self._take_synced(), revision)
+                return
+            groups = self._synced.find(event.key)
+            if groups:
+                self._unsent_matches += len(groups) + (len(event.kv) >> 10)
+            for group in groups:
+                if group.watchers and group.accepts(event.type):
                     positions_by_group.setdefault(group, []).append(position)
         if positions_by_group:
             self.pending_revisions += 1
+        elif not (self._pending or self._outbox):
+            self._unsent_matches = min(self._unsent_matches, self._rows_max)  # no flush will reset it
         encoder = EventEncoder(self._previous)
         for group, positions in positions_by_group.items():
             prev_kv = group.prev_kv
             fields = [encoder.encode(position, events[position], prev_kv) for position in positions]
             self._add_pending(group, revision, fields)
 
+    def put_off(self, revision: int, spans: list[tuple[bytes, bytes]]) -> None:
+        """Publish a revision without its events; the watchers of its keys read them from the store.
+
+        Each changed key lies in one of the spans, from its first to its last key. Other watchers stay synced.
+        """
+        assert revision == self._revision + 1, f"revision {revision} published after {self._revision}"
+        self._revision = revision
+        if revision in self._waiting:
+            self._start_waiting(revision)
+        self._close_pending()
+        behind = self._synced.overlapping(spans)
+        for watcher in behind:
+            self._synced.remove(watcher)
+        self._fall_behind(behind, revision)
+
+    def _start_waiting(self, revision: int) -> None:
+        watchers = list(self._waiting.pop(revision))
+        if len(watchers) > self._rows_max:
+            self._fall_behind(watchers, revision)
+            return
+        for watcher in watchers:
+            self._set_synced(watcher)
+
+    def _take_synced(self) -> list[Watcher]:
+        self._close_pending()
+        watchers = self._synced.watchers()
+        self._synced = WatcherIndex()
+        return watchers
+
+    def _fall_behind(self, watchers: list[Watcher], revision: int) -> None:
+        """Let watchers read from `revision` on from the store, and keep their history until they have."""
+        if watchers:
+            hold = self._store.hold(revision - 1)
+            self._holders[hold] = len(watchers)
+            for watcher in watchers:
+                watcher.next_revision, watcher.hold = revision, hold
+                self._set_unsynced(watcher)
+
     def _add_pending(self, group: WatcherGroup, revision: int, fields: list[bytes]) -> None:
         size = sum(map(len, fields))
         pending = self._pending.get(group)
         if pending is not None and pending.size + size > PENDING_BYTES_MAX:
-            del self._pending[group]
-            self._deliver(group, pending)
+            self._close_group(group)
             pending = None
         if pending is None:
             self._pending[group] = _PendingEvents(revision, fields, size)
@@ -271,29 +331,67 @@ class WatchHub:
             pending.size += size
 
     def flush(self) -> None:
-        """Deliver the collected events."""
-        self.pending_revisions = 0
-        while self._pending:
-            # A sink may call `flush` again, so each group is removed before its sinks are called.
-            group = next(iter(self._pending))
-            self._deliver(group, self._pending.pop(group))
+        """Deliver the collected events. What exceeds one step is left to `catch_up`."""
+        if not self._is_sending:
+            self._close_pending()
+            self._send_some()
 
-    def _deliver(self, group: WatcherGroup, pending: _PendingEvents) -> None:
-        accepted = 0
-        synced = WatchState.SYNCED
-        revision, events = pending.revision, EncodedEvents(pending.fields)
-        for watcher in tuple(group.watchers):
-            if watcher.state is not synced:
-                continue  # Cancelled by a sink that was just called.
+    def _close_pending(self) -> None:
+        """Move all collected events to the outbox."""
+        if self._pending:
+            for group, pending in self._pending.items():
+                pending.watchers = tuple(group.watchers)
+                self._outbox.append(pending)
+            self._pending = {}
+
+    def _close_group(self, group: WatcherGroup) -> None:
+        pending = self._pending.pop(group)
+        pending.watchers = tuple(group.watchers)
+        self._outbox.append(pending)
+
+    def _send_some(self) -> None:
+        """Send responses from the outbox for one step."""
+        outbox, rows = self._outbox, self._rows_max
+        self._is_sending = True  # a sink may call `flush`
+        while outbox and rows > 0:
+            item = outbox[0]
+            if isinstance(item, _PendingEvents):
+                rows -= self._deliver(item, rows)
+                if item.sent < len(item.watchers):
+                    break
+            else:
+                rows -= self._check_progress(item)
+            outbox.popleft()
+        if outbox:
+            self.on_unsynced()
+            return
+        self._is_sending = False
+        if not self._pending:
+            self.pending_revisions = 0
+        self._unsent_matches = 0
+
+    def _deliver(self, pending: _PendingEvents, rows: int) -> int:
+        """Serve the next watchers for about so many rows, and return the rows used."""
+        events = pending.events
+        if events is None:
+            events = pending.events = EncodedEvents(pending.fields, 0, pending.size)
+        watchers = pending.watchers[pending.sent : pending.sent + 1 + (rows - 1) // events.rows]
+        pending.sent += len(watchers)
+        accepted, revision, synced = 0, pending.revision, WatchState.SYNCED
+        for watcher in watchers:
+            if watcher.state is not synced and not _lacks_only_later(watcher, revision):
+                continue
             if watcher.sink.deliver(watcher, revision, events):
                 watcher.is_quiet = False
                 accepted += 1
-            elif watcher.state is synced:
-                self._synced.remove(watcher)
+            elif watcher.state is not WatchState.CLOSED:
+                self._remove(watcher)
+                self._release(watcher)  # it does not cover these revisions
                 watcher.next_revision = pending.first_revision
                 self._set_victim(watcher)
         self.delivered_events += len(events) * accepted
         self.delivered_responses += accepted
+        return len(watchers) * events.rows
 
     def _previous(self, event: Event) -> bytes | None:
         return self._store.previous(event)
@@ -301,80 +399,113 @@ class WatchHub:
     # Older events.
 
     def catch_up(self, limit_watchers: int = CATCH_UP_WATCHERS_MAX) -> bool:
-        """Deliver older events to some unsynced watchers; return whether unsynced watchers remain.
+        """Do one step of the outbox and of a pass over older events; return whether work remains."""
+        if self._outbox:
+            self._send_some()
+        if not self._outbox:
+            self._step_pass(min(limit_watchers, self._rows_max))
+            self.flush()
+        return self.has_unsynced
 
-        The watchers furthest behind come first, so that they reach the others and share their scans from then
-        on.
+    def _step_pass(self, watchers_max: int) -> None:
+        """Continue a pass or start one. The two take turns, so that nobody waits for a large revision."""
+        served = {revision for history in self._passes for revision in history.revisions}
+        revisions = [revision for revision in self._unsynced if revision not in served]
+        self._turn += 1
+        if self._passes and not (revisions and self._turn % 2):
+            history: HistoryPass | None = self._passes.popleft()
+        else:
+            history = self._start_pass(revisions, watchers_max) if revisions else None
+        if history is None:
+            return
+        if any(revision in self._unsynced for revision in history.revisions) and history.step():
+            self._passes.append(history)
+        else:
+            history.close()
+
+    def _start_pass(self, revisions: list[int], watchers_max: int) -> HistoryPass | None:
+        """Start a pass at one of these next revisions of unsynced watchers."""
+        oldest = self._store.compact_revision
+        if min(revisions) < oldest:
+            revisions = self._cancel_compacted(revisions, watchers_max)
+            if not revisions:
+                return None
+        first = self._choose_revision(revisions)
+        for hold in self._holders:
+            if not hold.is_broken:
+                oldest = min(oldest, hold.revision)
+        history = HistoryPass(self._store, first, self._revision, oldest, self._rows_max)
+        watchers: list[Watcher] = []
+        if not history.is_large:
+            for revision in sorted(
+                [revision for revision in revisions if first <= revision <= history.last + 1]
+            ):
+                watchers += islice(self._readers_at(revision), watchers_max - len(watchers))
+                if len(watchers) == watchers_max:
+                    break
+        elif sum(other.is_large for other in self._passes) < LARGE_PASSES_MAX:
+            watchers += self._readers_at(first)
+        history.start(watchers, self._deliver_history)
+        return history
+
+    def _choose_revision(self, revisions: list[int]) -> int:
+        """Return where the next pass starts.
+
+        Three choices take turns: the oldest revision, so that its watchers reach the others and share their
+        passes; the newest, which is finished soonest; and that of the watcher that has waited longest.
         """
-        chosen: Iterable[Watcher] = tuple(self._unsynced)
-        if len(self._unsynced) > limit_watchers:
-            chosen = heapq.nsmallest(limit_watchers, self._unsynced, key=_next_revision)
+        if self._turn % 3 == 1:
+            return min(revisions)
+        if self._turn % 3 == 2:
+            return max(revisions)
+        free = set(revisions)
+        return next(watcher.next_revision for watcher in self._arrivals if watcher.next_revision in free)
+
+    def _cancel_compacted(self, revisions: list[int], watchers_max: int) -> list[int]:
+        """End some watchers whose history is compacted. Return the revisions that can be read for others."""
         compact_revision = self._store.compact_revision
-        readers = WatcherIndex()
-        for watcher in chosen:
-            if watcher.state is not WatchState.UNSYNCED:
-                continue  # Cancelled by a sink that was just called.
-            if watcher.next_revision >= compact_revision:
-                readers.add(watcher)
-            else:
+        readable: list[int] = []
+        lost: list[Watcher] = []
+        for revision in revisions:
+            watchers = self._unsynced[revision]
+            if revision < compact_revision:
+                lost += [watcher for watcher in watchers if not self._has_history(watcher)]
+            if any(map(self._has_history, watchers)):
+                readable.append(revision)
+        for watcher in lost[:watchers_max]:
+            if watcher.state is WatchState.UNSYNCED:  # unless a sink has just cancelled it
                 self.cancel(watcher)
                 watcher.sink.compacted(watcher, compact_revision)
-        if readers.size:
-            histories, last = self._read_history(readers)
-            for group in readers:
-                self._deliver_history(group, histories.get(group, _History()), last)
-        return bool(self._unsynced)
+        return [revision for revision in readable if revision in self._unsynced]
 
-    def _read_history(self, readers: WatcherIndex) -> tuple[dict[WatcherGroup, _History], int]:
-        """Read from the earliest missing revision on; return the events by group and the last revision."""
-        encoder = EventEncoder(self._previous)
-        histories: dict[WatcherGroup, _History] = {}
-        position = size = 0
-        first = min(map(_next_revision, readers.watchers()))
-        for revisions, (revision, events) in enumerate(self._store.events_between(first, self._revision)):
-            if revisions == CATCH_UP_REVISIONS_MAX or size >= CATCH_UP_BYTES_MAX:
-                return histories, revision - 1
-            for event in events:
-                position += 1
-                size += len(event.kv)
-                for group in readers.find(event.key):
-                    if group.accepts(event.type):
-                        history = histories.setdefault(group, _History())
-                        history.revisions.append(revision)
-                        history.fields.append(encoder.encode(position, event, group.prev_kv))
-        return histories, self._revision
+    def _readers_at(self, revision: int) -> Iterable[Watcher]:
+        return filter(self._has_history, self._unsynced.get(revision, ()))
 
-    def _deliver_history(self, group: WatcherGroup, history: _History, last: int) -> None:
-        """Deliver to each watcher the events it lacks. Watchers at the same revision share the same bytes."""
-        batches: dict[int, EncodedEvents] = {}
-        for watcher in tuple(group.watchers):
-            if watcher.state is not WatchState.UNSYNCED or watcher.next_revision > last + 1:
-                continue
-            start = bisect_left(history.revisions, watcher.next_revision)
-            if start < len(history.fields):
-                batch = batches.get(start)
-                if batch is None:
-                    batch = batches[start] = EncodedEvents(history.fields[start:])
-                if not self._deliver_batch(watcher, batch):
-                    continue
-            watcher.next_revision = last + 1
-            if last == self._revision:
-                del self._unsynced[watcher]
-                self._set_synced(watcher)
+    def _has_history(self, watcher: Watcher) -> bool:
+        """Whether the store still has all revisions that the watcher needs."""
+        hold = watcher.hold
+        return watcher.next_revision >= self._store.compact_revision or not (hold is None or hold.is_broken)
 
-    def _deliver_batch(self, watcher: Watcher, events: EncodedEvents) -> bool:
-        """Return whether the sink accepted the events and the watcher is still unsynced."""
-        accepted = watcher.sink.deliver(watcher, self._revision, events)
-        if accepted:
+    def _deliver_history(self, watcher: Watcher, events: EncodedEvents | None, last: int) -> None:
+        """Deliver the events that an unsynced watcher lacks up to the revision `last`."""
+        accepted = events is None or watcher.sink.deliver(watcher, self._revision, events)
+        if accepted and events is not None:
             watcher.is_quiet = False
             self.delivered_events += len(events)
             self.delivered_responses += 1
         if watcher.state is not WatchState.UNSYNCED:
-            return False
+            return  # Cancelled by the sink.
         if not accepted:
-            del self._unsynced[watcher]
+            self._remove(watcher)
             self._set_victim(watcher)
-        return accepted
+        elif last == self._revision:
+            self._remove(watcher)
+            self._release(watcher)
+            self._set_synced(watcher)
+        else:
+            _discard(self._unsynced, watcher.next_revision, watcher)  # it keeps its place among the arrivals
+            watcher.next_revision = last + 1
+            self._set_unsynced(watcher)
 
     def resume(self, sink: WatchSink) -> None:
         """Let the victims of a sink catch up, because it accepts responses again."""
@@ -382,24 +513,49 @@ class WatchHub:
             self._set_unsynced(watcher)
 
     def restore(self, store: WatchableStore) -> None:
-        """Continue at the revision of this store. Watchers read the revisions between from there.
-
-        This is for a received snapshot, and for a revision with too many events to be published at once.
-        """
+        """Continue with the store of a received snapshot. Watchers read the revisions between from there."""
         assert store.revision >= self._revision, f"snapshot at {store.revision}, hub is at {self._revision}"
         self.flush()
-        behind = self._synced.watchers()
+        while self._passes:
+            self._passes.pop().close()
+        for hold in self._holders:  # they belong to the old store
+            hold.is_broken = True
+            hold.release()
+        behind = self._take_synced()
         for watcher in behind:
             watcher.next_revision = self._revision + 1
         for revision in [revision for revision in self._waiting if revision <= store.revision]:
             behind += self._waiting.pop(revision)
-        self._synced = WatcherIndex()
         self._store = store
         self._revision = store.revision
         for watcher in behind:
             self._set_unsynced(watcher)
 
     # Progress responses.
+
+    def request_progress(self, watchers: Iterable[Watcher], done: Callable[[int | None], None]) -> None:
+        """Call `done` with a revision that all these watchers have reached, or with None if one is behind.
+
+        This happens at once, unless responses are waiting in the outbox. `watchers` is read then.
+        """
+        self._close_pending()
+        self._outbox.append(_ProgressCheck(watchers, self._revision, done))
+        self.flush()
+
+    def _check_progress(self, check: _ProgressCheck) -> int:
+        """Answer a request for progress, and return the rows used."""
+        count = newest = 0
+        for watcher in check.watchers:
+            count += 1
+            if not self._is_current(watcher):
+                check.done(None)
+                return 1 + count // 16
+            newest = max(newest, watcher.next_revision - 1)
+        if newest > check.revision:  # one has caught up or was added since, so it has seen a later revision
+            self.request_progress(check.watchers, check.done)
+        else:
+            check.done(check.revision if count else None)
+        return 1 + count // 16
 
     def tick(self, now: float) -> int:
         """Send progress responses to watchers that had no response for a whole interval.
@@ -408,21 +564,22 @@ class WatchHub:
             The number of streams whose interval has ended.
         """
         self.flush()
+        self._synced.sweep(self._rows_max)
         due_at = self._progress_due_at
         for watcher in self._new_progress_watchers:
             due_at[watcher] = now + self._progress_interval_s
         self._new_progress_watchers.clear()
-        due = []
+        due: list[Watcher] = []
         for watcher, at in due_at.items():
-            if at > now:
-                break
+            if at > now or len(due) == self._rows_max:
+                break  # the next tick continues
             due.append(watcher)
         for watcher in due:
             if due_at.pop(watcher, None) is None:
                 continue  # Cancelled by a sink that was just called.
             due_at[watcher] = now + self._progress_interval_s
-            if watcher.is_quiet and self._is_current(watcher):
-                watcher.sink.progress(watcher, self._revision)
+            if watcher.is_quiet:
+                self.request_progress((watcher,), partial(_send_progress, watcher))
             watcher.is_quiet = True
         return self._end_intervals(now)
 
@@ -445,15 +602,44 @@ class WatchHub:
         return watcher.state is WatchState.SYNCED and watcher.start_revision <= self._revision
 
     def _set_synced(self, watcher: Watcher) -> None:
-        self.flush()  # The watcher must not receive events of earlier revisions.
+        group = self._synced.group_of(watcher) if self._pending else None
+        if group is not None and group in self._pending:
+            self._close_group(group)  # The watcher must not receive events of earlier revisions.
         watcher.state = WatchState.SYNCED
+        watcher.next_revision = self._revision + 1
         self._synced.add(watcher)
 
     def _set_unsynced(self, watcher: Watcher) -> None:
+        is_first = not self._arrivals
+        self._arrivals[watcher] = None
         watcher.state = WatchState.UNSYNCED
-        self._unsynced[watcher] = None
-        if len(self._unsynced) == 1:
+        self._unsynced.setdefault(watcher.next_revision, {})[watcher] = None
+        if is_first:
             self.on_unsynced()
+
+    def _remove(self, watcher: Watcher) -> None:
+        """Remove a watcher from the collection of its state."""
+        match watcher.state:
+            case WatchState.SYNCED:
+                self._synced.remove(watcher)
+            case WatchState.WAITING:
+                _discard(self._waiting, watcher.start_revision, watcher)
+            case WatchState.UNSYNCED:
+                _discard(self._unsynced, watcher.next_revision, watcher)
+                del self._arrivals[watcher]
+            case WatchState.VICTIM:
+                _discard(self._victims, watcher.sink, watcher)
+            case WatchState.CLOSED:
+                pass
+
+    def _release(self, watcher: Watcher) -> None:
+        """Let compactions continue without regard to this watcher."""
+        hold, watcher.hold = watcher.hold, None
+        if hold is not None:
+            self._holders[hold] -= 1
+            if not self._holders[hold]:
+                del self._holders[hold]
+                hold.release()
 
     def _set_victim(self, watcher: Watcher) -> None:
         watcher.state = WatchState.VICTIM
@@ -464,8 +650,14 @@ def _do_nothing() -> None:
     pass
 
 
-def _next_revision(watcher: Watcher) -> int:
-    return watcher.next_revision
+def _send_progress(watcher: Watcher, revision: int | None) -> None:
+    if revision is not None:
+        watcher.sink.progress(watcher, revision)
+
+
+def _lacks_only_later(watcher: Watcher, revision: int) -> bool:
+    """Whether a watcher has fallen behind after this revision, so that the outbox still has to deliver it."""
+    return watcher.state is WatchState.UNSYNCED and watcher.next_revision > revision
 
 
 def _discard(groups: dict[K, dict[Watcher, None]], key: K, watcher: Watcher) -> None:

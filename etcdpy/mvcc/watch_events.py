@@ -23,25 +23,35 @@ _TYPE_DELETE: Final = b"\x08\x01"
 _KV_TAG: Final = b"\x12"
 _PREV_KV_TAG: Final = b"\x1a"
 
+# The events of a large revision are joined into parts of this size, far below that of a fragment.
+PART_BYTES_MAX: Final = 64 * 1024
+# Sending so many bytes takes about as long as one small response.
+_ROW_BYTES: Final = 16 * 1024
+
 
 class EncodedEvents:
     """The encoded events of one response.
 
     Attributes:
-        fields: one for each event, so that a response can be split.
+        fields: each has one event, or several of a large revision. A response can be split between them.
+        size: their length in bytes.
+        rows: the cost of sending them to one watcher, in the unit of `Store.rows_max`.
         response_cache: for the receivers. All watchers with the same events and options get the same object,
             so a response that was encoded for one of them can be sent to the next one with the same watch id.
     """
 
-    __slots__ = ("_data", "fields", "response_cache")
+    __slots__ = ("_count", "_data", "fields", "response_cache", "rows", "size")
 
-    def __init__(self, fields: Sequence[bytes]) -> None:
+    def __init__(self, fields: Sequence[bytes], count: int = 0, size: int = 0) -> None:
         self.fields = fields
+        self.size = size or sum(map(len, fields))
+        self.rows = 1 + self.size // _ROW_BYTES
         self.response_cache: dict[object, bytes] = {}
+        self._count = count or len(fields)
         self._data: bytes | None = None
 
     def __len__(self) -> int:
-        return len(self.fields)
+        return self._count
 
     @property
     def data(self) -> bytes:
@@ -68,6 +78,19 @@ class EventEncoder:
         if field is None:
             field = encoded[position] = encode_event(event, self._previous(event) if prev_kv else None)
         return field
+
+
+def join_fields(fields: list[bytes]) -> list[bytes]:
+    """Join encoded events into parts of at most `PART_BYTES_MAX`. A larger event is a part of its own."""
+    parts: list[bytes] = []
+    start = size = 0
+    for position, field in enumerate(fields):
+        if size and size + len(field) > PART_BYTES_MAX:
+            parts.append(b"".join(fields[start:position]))
+            start, size = position, 0
+        size += len(field)
+    parts.append(b"".join(fields[start:]))
+    return parts
 
 
 def encode_event(event: Event, previous: bytes | None) -> bytes:

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Protocol
 from etcdpy.mvcc.errors import MvccError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterator
 
+    from etcdpy.mvcc.compaction import ReadHold
     from etcdpy.mvcc.records import Event
     from etcdpy.mvcc.watch_events import EncodedEvents
 
@@ -29,13 +30,21 @@ class WatchableStore(Protocol):
     def compact_revision(self) -> int:
         """The oldest revision whose history is complete, -1 if nothing was compacted."""
 
+    @property
+    def rows_max(self) -> int:
+        """The number of rows that one step may visit."""
+
+    def hold(self, revision: int, /) -> ReadHold:
+        """Keep compactions from removing what reads at `revision` or later need."""
+
+    def held_previous(self, event: Event, /) -> bytes | None:
+        """As `previous`, also after a compaction. The caller holds the revision before the event."""
+
     def previous(self, event: Event, /) -> bytes | None:
         """Return the key-value that the event replaced, None if there was none or it is compacted."""
 
-    def events_between(
-        self, start_revision: int, end_revision: int, /
-    ) -> Iterable[tuple[int, Sequence[Event]]]:
-        """Yield each revision from start to end, both included, with its events in order."""
+    def events_between(self, start_revision: int, end_revision: int, /) -> Iterator[Event]:
+        """Yield the events from start to end, both included, in order. Writes may come between."""
 
 
 class WatchSink(Protocol):
@@ -73,8 +82,9 @@ class Watcher:
     Attributes:
         filters: a bit for each event type that is left out.
         group_key: equal for watchers that receive the same events in the same form.
-        next_revision: the first revision not yet delivered. It is not updated while the watcher is synced,
-            because then it is always the hub's next one.
+        next_revision: the first revision not yet delivered. While the watcher is synced, it is the first one
+            that was published after it became so.
+        hold: keeps its history while it is behind only because the hub has put off a revision.
         is_quiet: whether there was no response since the last progress tick.
     """
 
@@ -82,6 +92,7 @@ class Watcher:
         "filters",
         "fragment",
         "group_key",
+        "hold",
         "is_quiet",
         "key",
         "next_revision",
@@ -117,6 +128,7 @@ class Watcher:
         self.state = WatchState.CLOSED
         self.next_revision = start_revision
         self.is_quiet = True
+        self.hold: ReadHold | None = None
 
     def __repr__(self) -> str:
         return f"Watcher(id={self.watch_id}, [{self.key!r}, {self.range_end!r}), {self.state.name})"

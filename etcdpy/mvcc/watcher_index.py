@@ -3,17 +3,19 @@
 A `WatcherGroup` has the watchers that receive identical bytes: same key or range, same `prev_kv`, same
 filters. A thousand clients that watch one prefix are one group. Groups on single keys are in a dict, those on
 ranges in an interval tree with one entry for each distinct range.
+
+Changing the tree is slow compared with everything else that happens to a watcher. So a group without watchers
+stays until `sweep`, and removing thousands of watchers at once is cheap.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from typing import TYPE_CHECKING
 
-from etcdpy.mvcc.interval_tree import IntervalTree
+from etcdpy.mvcc.interval_tree import OPEN_END, IntervalTree
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from etcdpy.mvcc.watcher import Watcher
 
 
@@ -39,17 +41,26 @@ class WatcherIndex:
         self._by_key: dict[bytes, list[WatcherGroup]] = {}
         self._by_range: IntervalTree[list[WatcherGroup]] = IntervalTree()
         self._by_group_key: dict[tuple[bytes, bytes, bool, int], WatcherGroup] = {}
+        self._empty: dict[tuple[bytes, bytes, bool, int], None] = {}
         self.size = 0
 
-    def __iter__(self) -> Iterator[WatcherGroup]:
-        return iter(self._by_group_key.values())
+    def groups(self) -> list[WatcherGroup]:
+        """Return all groups, in order of arrival."""
+        return list(self._by_group_key.values())
+
+    def group_of(self, watcher: Watcher) -> WatcherGroup | None:
+        """Return the group to which a watcher belongs or would be added, None if there is none yet."""
+        return self._by_group_key.get(watcher.group_key)
 
     def add(self, watcher: Watcher) -> None:
         """Add a watcher that is not in the index."""
         group = self._by_group_key.get(watcher.group_key)
         if group is None:
+            self.sweep(1)  # so that empty groups cannot pile up
             group = self._by_group_key[watcher.group_key] = WatcherGroup(watcher.prev_kv, watcher.filters)
             self._add_group(watcher.key, watcher.range_end, group)
+        elif not group.watchers:
+            del self._empty[watcher.group_key]
         assert watcher not in group.watchers, f"watcher {watcher.watch_id} is in the index already"
         group.watchers[watcher] = None
         self.size += 1
@@ -60,8 +71,30 @@ class WatcherIndex:
         del group.watchers[watcher]
         self.size -= 1
         if not group.watchers:
-            del self._by_group_key[watcher.group_key]
-            self._remove_group(watcher.key, watcher.range_end, group)
+            self._empty[watcher.group_key] = None
+
+    def sweep(self, groups_max: int) -> None:
+        """Remove some of the groups that have no watchers."""
+        for _ in range(min(groups_max, len(self._empty))):
+            group_key = self._empty.popitem()[0]
+            self._remove_group(group_key[0], group_key[1], self._by_group_key.pop(group_key))
+
+    def overlapping(self, spans: list[tuple[bytes, bytes]]) -> list[Watcher]:
+        """Return the watchers that watch any key of the spans. Each span has its first and its last key."""
+        firsts: list[bytes] = []
+        lasts: list[bytes] = []
+        for first, last in sorted(spans):
+            if lasts and first <= lasts[-1]:
+                lasts[-1] = max(lasts[-1], last)
+            else:
+                firsts.append(first)
+                lasts.append(last)
+        found: list[Watcher] = []
+        for (key, range_end, _, _), group in self._by_group_key.items():
+            place = bisect_left(lasts, key)
+            if place < len(firsts) and (range_end == OPEN_END or firsts[place] < (range_end or key + b"\0")):
+                found += group.watchers
+        return found
 
     def find(self, key: bytes) -> list[WatcherGroup]:
         """Return the groups that watch a key."""

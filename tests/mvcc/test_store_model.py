@@ -5,6 +5,7 @@ lost operations as the log would. Every revision that is not compacted must alwa
 """
 
 from dataclasses import dataclass
+from itertools import groupby
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -346,7 +347,9 @@ class StoreMachine(RuleBasedStateMachine):
         ]
         found = [
             (main, sub, event.key)
-            for main, events in self.store.events_between(start, self.model.revision)
+            for main, events in groupby(
+                self.store.events_between(start, self.model.revision), lambda event: event.mod_revision
+            )
             for sub, event in enumerate(events)
         ]
         assert found == sorted(expected)

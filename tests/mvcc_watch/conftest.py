@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.mvcc import Event, EventType
+from etcdpy.mvcc.compaction import ReadHold
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
 
@@ -27,6 +28,8 @@ class FakeStore:
         self.events_by_revision: dict[int, list[Event]] = {}
         self.versions: dict[bytes, list[tuple[int, bytes | None]]] = {}
         self.scans = 0
+        self.rows_max = 1024
+        self.holds: set[ReadHold] = set()
 
     def write(self, *changes: tuple[bytes, bytes | None]) -> list[Event]:
         """Write one revision with puts (key, value) and deletes (key, None) of distinct keys."""
@@ -66,17 +69,27 @@ class FakeStore:
         before = event.mod_revision - 1
         return None if before < self.compact_revision else self.at(event.key, before)
 
+    def held_previous(self, event: Event) -> bytes | None:
+        assert event.mod_revision > self._oldest()
+        return self.at(event.key, event.mod_revision - 1)
+
+    def hold(self, revision: int) -> ReadHold:
+        return ReadHold(self.holds, revision)
+
+    def _oldest(self) -> int:
+        return min([self.compact_revision, *(hold.revision for hold in self.holds)])
+
     def compact(self, revision: int) -> None:
         self.compact_revision = revision
-        for main in [main for main in self.events_by_revision if main < revision]:
+        for main in [main for main in self.events_by_revision if main < self._oldest()]:
             del self.events_by_revision[main]
 
-    def events_between(self, start: int, end: int, /) -> Iterator[tuple[int, list[Event]]]:
-        assert start >= self.compact_revision
+    def events_between(self, start: int, end: int, /) -> Iterator[Event]:
+        assert start >= self._oldest()
         self.scans += 1
         for revision in sorted(self.events_by_revision):
             if start <= revision <= end:
-                yield revision, self.events_by_revision[revision]
+                yield from self.events_by_revision[revision]
 
 
 @dataclass(eq=False)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.mvcc import watch
+from etcdpy.mvcc import watch, watch_history
 from etcdpy.mvcc.watch import NO_DELETE, NO_PUT, EmptyWatchRange, WatchHub, WatchState
 
 if TYPE_CHECKING:
@@ -32,6 +32,12 @@ def put(store: Any, hub: WatchHub) -> Write:
         hub.publish(store.revision, events)
 
     return write
+
+
+def progress_revision(hub: WatchHub, watchers: list[Any]) -> int | None:
+    answers: list[int | None] = []
+    hub.request_progress(watchers, answers.append)
+    return answers[0]
 
 
 def test_published_revision_is_delivered_at_once(hub: WatchHub, put: Write, sink: Any) -> None:
@@ -140,11 +146,8 @@ def test_older_events_are_delivered_in_one_response(hub: WatchHub, put: Write, s
     assert sink.keys(1) == [(5, [b"a", b"a", b"a"]), (6, [b"a"])]
 
 
-@pytest.mark.patches
-def test_catch_up_ends_between_revisions(
-    hub: WatchHub, put: Write, sink: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(watch, "CATCH_UP_REVISIONS_MAX", 2)
+def test_catch_up_ends_between_revisions(store: Any, hub: WatchHub, put: Write, sink: Any) -> None:
+    store.rows_max = 5
     for _ in range(5):
         put(b"a", b"b")
     hub.watch(b"a", b"c", 2, watch_id=1, sink=sink)
@@ -154,11 +157,10 @@ def test_catch_up_ends_between_revisions(
     assert sink.keys(1) == [(6, [b"a", b"b"] * 2), (6, [b"a", b"b"] * 2), (6, [b"a", b"b"])]
 
 
-@pytest.mark.patches
 def test_catch_up_that_ends_early_skips_watchers_further_on(
-    hub: WatchHub, put: Write, sink: Any, monkeypatch: pytest.MonkeyPatch
+    store: Any, hub: WatchHub, put: Write, sink: Any
 ) -> None:
-    monkeypatch.setattr(watch, "CATCH_UP_REVISIONS_MAX", 1)
+    store.rows_max = 1
     for _ in range(4):
         put(b"a")
     hub.watch(b"a", start_revision=2, watch_id=1, sink=sink)
@@ -173,7 +175,7 @@ def test_catch_up_that_ends_early_skips_watchers_further_on(
 def test_catch_up_is_limited_by_bytes(
     hub: WatchHub, put: Write, sink: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(watch, "CATCH_UP_BYTES_MAX", 1)
+    monkeypatch.setattr(watch_history, "CATCH_UP_BYTES_MAX", 1)
     put(b"a")
     put(b"a")
     hub.watch(b"a", start_revision=2, watch_id=1, sink=sink)
@@ -292,19 +294,19 @@ def test_sink_may_cancel_watchers_in_deliver(store: Any, hub: WatchHub, put: Wri
 
 
 def test_progress_revision_of_several_watchers(hub: WatchHub, put: Write, sink: Any) -> None:
-    assert hub.progress_revision([]) is None
+    assert progress_revision(hub, []) is None
     put(b"a")
     synced = hub.watch(b"a", watch_id=1, sink=sink)
     behind = hub.watch(b"a", start_revision=2, watch_id=2, sink=sink)
     ahead = hub.watch(b"a", start_revision=4, watch_id=3, sink=sink)
-    assert hub.progress_revision([synced]) == 2
-    assert hub.progress_revision([synced, behind]) is None
+    assert progress_revision(hub, [synced]) == 2
+    assert progress_revision(hub, [synced, behind]) is None
     hub.catch_up()
-    assert hub.progress_revision([synced, behind]) == 2
-    assert hub.progress_revision([ahead]) is None
+    assert progress_revision(hub, [synced, behind]) == 2
+    assert progress_revision(hub, [ahead]) is None
     put(b"b")
     put(b"b")
-    assert hub.progress_revision([synced, behind, ahead]) == 4
+    assert progress_revision(hub, [synced, behind, ahead]) == 4
 
 
 def test_quiet_watchers_receive_progress_responses(hub: WatchHub, put: Write, sink: Any) -> None:
@@ -436,7 +438,7 @@ def test_watcher_cancelled_between_collected_revisions_receives_earlier_ones(
 def test_collected_events_precede_progress_responses(hub: WatchHub, collect: Write, sink: Any) -> None:
     watcher = hub.watch(b"a", watch_id=1, sink=sink)
     collect(b"a")
-    assert hub.progress_revision([watcher]) == 2
+    assert progress_revision(hub, [watcher]) == 2
     assert sink.keys(1) == [(2, [b"a"])]
 
 

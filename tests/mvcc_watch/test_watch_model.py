@@ -7,9 +7,15 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import Bundle, RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
+from hypothesis.stateful import (
+    Bundle,
+    RuleBasedStateMachine,
+    initialize,
+    invariant,
+    rule,
+    run_state_machine_as_test,
+)
 
-from etcdpy.mvcc import watch
 from etcdpy.mvcc.watch import Watcher, WatchHub, WatchState
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 from tests.support.groups import examples
@@ -48,6 +54,17 @@ class WatchMachine(RuleBasedStateMachine):
         if events:
             self.written += [(self.store.revision, event) for event in events]
             self.hub.collect(self.store.revision, events)
+
+    @rule(changes=st.dictionaries(keys, st.none() | st.just(b"v"), min_size=1, max_size=4))
+    def put_off(self, changes: dict[bytes, bytes | None]) -> None:
+        events = self.store.write(*changes.items())
+        if events:
+            self.written += [(self.store.revision, event) for event in events]
+            self.hub.put_off(self.store.revision, [(event.key, event.key) for event in events])
+
+    @initialize(rows_max=st.sampled_from([1, 2, 3, 1024]))
+    def set_step(self, rows_max: int) -> None:
+        self.store.rows_max = rows_max
 
     @rule()
     def flush(self) -> None:
@@ -116,9 +133,10 @@ class WatchMachine(RuleBasedStateMachine):
         for sink in self.sinks:
             sink.capacity = 1_000_000
             self.hub.resume(sink)
+        self.hub.flush()
         while self.hub.catch_up(3):
             pass
-        self.hub.flush()
+        assert not self.store.holds
         self.all_watchers_received_their_events()
         behind = {WatchState.UNSYNCED, WatchState.VICTIM}
         assert not [watcher for watcher in self.all if watcher.state in behind]
@@ -134,7 +152,7 @@ class WatchMachine(RuleBasedStateMachine):
             assert due_to < self.store.compact_revision
         due = self.due(watcher, due_to)
         received = self.received(watcher)
-        if self.hub.pending_revisions and watcher.state is WatchState.SYNCED:
+        if self.hub.pending_revisions and watcher.state in (WatchState.SYNCED, WatchState.UNSYNCED):
             due = due[: len(received)]  # The rest is not delivered yet.
         assert [(revision, event.kv.key, event.type) for revision, event in received] == [
             (revision, event.key, event.type) for revision, event in due
@@ -180,8 +198,7 @@ class WatchMachine(RuleBasedStateMachine):
 
 
 @pytest.mark.sized
-def test_watchers_against_the_model(store_type: Any, sink_type: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watch, "CATCH_UP_REVISIONS_MAX", 3)
+def test_watchers_against_the_model(store_type: Any, sink_type: Any) -> None:
     machine = type(
         "Machine",
         (WatchMachine,),

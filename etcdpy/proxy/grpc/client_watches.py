@@ -202,8 +202,8 @@ class ClientWatch:
         if wanted:
             prefix = pb.WatchResponse(header=header, watch_id=self.watch_id).SerializeToString()
             bytes_max = FRAGMENT_BYTES if self._request.fragment else sys.maxsize
-            for response in fragments(prefix, wanted, bytes_max):
-                call.send(response)
+            for parts in fragments(prefix, wanted, bytes_max):
+                call.send_parts(parts)
         return True
 
     def progress(self, header: pb.ResponseHeader) -> None:

@@ -37,6 +37,11 @@ PENDING_BYTES_MAX: Final = 1024 * 1024
 # fragmented.
 GRPC_OVERHEAD_BYTES: Final = 512 * 1024
 
+# Larger events are not copied into each response. This is below the size of any fragment.
+COPIED_BYTES_MAX: Final = 128 * 1024
+# Larger events are not joined, which would take more than a millisecond.
+JOINED_BYTES_MAX: Final = 2 * 1024 * 1024
+
 INVALID_WATCH_ID: Final = -1
 DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 EMPTY_RANGE: Final = "mvcc: watcher range is empty"
@@ -78,6 +83,7 @@ class WatchStream:
         self._call = call
         self._watchers: dict[int, Watcher] = {}
         self._next_id = 0
+        self._progress_requests = 0
         self._is_reading = True
         self._has_refused = False
         self._is_open = False
@@ -183,9 +189,17 @@ class WatchStream:
             self._send(WatchResponse(watch_id=watch_id, canceled=True), self._hub.revision)
 
     def _send_progress(self) -> None:
-        revision = self._hub.progress_revision(self._watchers.values())
+        self._progress_requests += 1
+        if self._progress_requests == 1:
+            self._hub.request_progress(self._watchers.values(), self._answer_progress)
+
+    def _answer_progress(self, revision: int | None) -> None:
+        """Answer a request. Those that arrived while it waited in the hub share one more answer."""
+        has_more, self._progress_requests = self._progress_requests > 1, 0
         if revision is not None:
             self._send_revision(WatchResponse(watch_id=INVALID_WATCH_ID), revision)
+        if has_more:
+            self._send_progress()
 
     def _send_created(self, response: WatchResponse) -> None:
         """Respond to a create request."""
@@ -213,18 +227,23 @@ class WatchStream:
         watch_id = watcher.watch_id
         response = events.response_cache.get(watch_id)
         if response is None:
-            data = events.data
-            if (
-                watcher.fragment
-                and len(data) + _ENVELOPE_BYTES_MAX >= self._fragment_bytes
-                and len(events) > 1
-            ):
-                for part in fragments(self._prefix(watch_id, revision), events.fields, self._fragment_bytes):
-                    call.send(part)
+            prefix = self._prefix(watch_id, revision)
+            if events.size > COPIED_BYTES_MAX:
+                self._send_large(watcher, prefix, events)
                 return True
-            response = events.response_cache[watch_id] = self._prefix(watch_id, revision) + data
+            response = events.response_cache[watch_id] = prefix + events.data
         call.send(response)
         return True
+
+    def _send_large(self, watcher: Watcher, prefix: bytes, events: EncodedEvents) -> None:
+        """Send events without copying them for each watcher."""
+        if watcher.fragment and events.size + _ENVELOPE_BYTES_MAX >= self._fragment_bytes:
+            for parts in fragments(prefix, events.fields, self._fragment_bytes):
+                self._call.send_parts(parts)
+        elif events.size > JOINED_BYTES_MAX:
+            self._call.send_parts([prefix, *events.fields])
+        else:
+            self._call.send_parts([prefix, events.data])
 
     def compacted(self, watcher: Watcher, compact_revision: int) -> None:
         """End a watch whose next revision was compacted. Its id stays in use until the client cancels it."""
@@ -258,8 +277,8 @@ class WatchStream:
             self._hub.cancel(watcher)
 
 
-def fragments(prefix: bytes, events: Iterable[bytes], bytes_max: int) -> Iterator[bytes]:
-    """Yield responses of less than `bytes_max`, each with `prefix` and at least one encoded event.
+def fragments(prefix: bytes, events: Iterable[bytes], bytes_max: int) -> Iterator[list[bytes]]:
+    """Yield the parts of responses below `bytes_max`, each with `prefix` and at least one encoded event.
 
     All but the last are marked as fragments.
     """
@@ -267,9 +286,9 @@ def fragments(prefix: bytes, events: Iterable[bytes], bytes_max: int) -> Iterato
     size = len(prefix) + len(_FRAGMENT)
     for field in events:
         if fields and size + len(field) >= bytes_max:
-            yield b"".join((prefix, _FRAGMENT, *fields))
+            yield [prefix, _FRAGMENT, *fields]
             fields = []
             size = len(prefix) + len(_FRAGMENT)
         fields.append(field)
         size += len(field)
-    yield b"".join((prefix, *fields))
+    yield [prefix, *fields]

@@ -97,7 +97,7 @@ class SteppedWrite:
             store.end_staging()
         events = txn.end()
         if txn.has_dropped_events:
-            self._hub.restore(store)  # the watchers read the events from the store, in steps
+            self._hub.put_off(store.revision, txn.key_spans())
         elif events:
             self._hub.collect(store.revision, events)
 

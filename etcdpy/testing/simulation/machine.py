@@ -135,10 +135,9 @@ class CheckedMember(Member):
     def run(self, callback: Callable[[], None]) -> None:
         backend = self.process.backend
         backend.touched_rows = 0
-        is_catching_up = self.state.hub.has_unsynced
         super().run(callback)
         rows_max = TURN_STEPS_MAX * self.scheduler.rows_max
-        if backend.touched_rows > rows_max and not is_catching_up:
+        if backend.touched_rows > rows_max:
             raise Violation(f"one turn has touched {backend.touched_rows} rows, more than {rows_max}")
 
     def apply(self, ready: Ready) -> None:
