@@ -37,10 +37,10 @@ from etcdpy.metrics.process import process_families
 from etcdpy.peer.initial_cluster import find_cluster
 from etcdpy.peer.local_member import LocalMemberAdapter
 from etcdpy.peer.port import PeerPort, local_address_of
-from etcdpy.rpc.port.listeners import RESERVED_DESCRIPTORS, descriptors_max
 from etcdpy.rpc.port.member_port import StatusSources, member_listeners
 from etcdpy.server.background.corruption_check import DataInconsistent, check_before_start
 from etcdpy.server.background.defragmentation import defragment, is_worthwhile
+from etcdpy.server.descriptors import RESERVED_DESCRIPTORS, descriptors_max
 from etcdpy.server.disk.kernel_sync import open_kernel_sync
 from etcdpy.server.disk.log_writer import LogWriter
 from etcdpy.server.errors import PermanentlyRemoved

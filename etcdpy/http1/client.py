@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import ssl
-from collections import defaultdict
+from collections import defaultdict, deque
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from httptools import HttpParserError, HttpResponseParser
@@ -22,8 +22,11 @@ if TYPE_CHECKING:
 CONNECT_SECONDS = 2.0
 RESPONSE_BYTES_MAX = 16 * 1024 * 1024
 HEAD_BYTES_MAX = 64 * 1024
-# Idle connections kept for each server. The server closes them after its own timeout.
-IDLE_CONNECTIONS_MAX = 8
+# Idle connections kept for each server: as many as a member uses at once for renewals at an etcd leader.
+IDLE_CONNECTIONS_MAX = 1024
+# If there are more than a few, those that were not needed for some time are closed.
+IDLE_CONNECTIONS_MIN = 8
+IDLE_SECONDS = 10.0
 
 
 class HttpError(ConnectionError):
@@ -54,7 +57,8 @@ class HttpClient:
     def __init__(self, tls: ssl.SSLContext | None = None, local_address: str | None = None) -> None:
         self._tls = tls
         self._local_address = local_address
-        self._idle: defaultdict[str, list[_ClientConnection]] = defaultdict(list)
+        self._idle: defaultdict[str, deque[_ClientConnection]] = defaultdict(deque)
+        self._failed_urls: set[str] = set()
         self._open: set[_ClientConnection] = set()
 
     async def request(
@@ -66,8 +70,9 @@ class HttpClient:
         headers: Mapping[str, str] | None = None,
         *,
         seconds: float,
+        bytes_max: int | None = None,
     ) -> ClientResponse:
-        """Send a request and return the complete response.
+        """Send a request and return the complete response, of at most `bytes_max` or `RESPONSE_BYTES_MAX`.
 
         If an idle connection turns out to be closed, the request is repeated on a new one.
 
@@ -80,14 +85,23 @@ class HttpClient:
                 while True:
                     connection, is_new = await self._connect(url)
                     try:
-                        return await connection.request(data)
+                        response = await connection.request(data, bytes_max or RESPONSE_BYTES_MAX)
+                        self._failed_urls.discard(url)
+                        return response
                     except ConnectionError:
                         if is_new or connection.status:
                             raise
                     finally:
                         self._release(url, connection)
-        except TimeoutError as error:
-            raise TimeoutError(str(error) or f"no response from {url}{path} within {seconds:g} s") from error
+        except OSError as error:
+            self._failed_urls.add(url)
+            if isinstance(error, TimeoutError) and not str(error):
+                raise TimeoutError(f"no response from {url}{path} within {seconds:g} s") from error
+            raise
+
+    def has_failed(self, url: str) -> bool:
+        """Return whether the last `request` to a URL got no response."""
+        return url in self._failed_urls
 
     async def upload(
         self,
@@ -203,6 +217,9 @@ class HttpClient:
         idle = self._idle[url]
         if connection.is_reusable and len(idle) < IDLE_CONNECTIONS_MAX:
             idle.append(connection)
+            unused_since = connection.received_at - IDLE_SECONDS
+            while len(idle) > IDLE_CONNECTIONS_MIN and idle[0].received_at < unused_since:
+                idle.popleft().abort()
         else:
             connection.abort()
 
@@ -229,9 +246,10 @@ class _ClientConnection(FlowControl):
         self.transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
         self._opened.add(self)
 
-    async def request(self, data: bytes) -> ClientResponse:
+    async def request(self, data: bytes, bytes_max: int) -> ClientResponse:
         """Send a complete request and return the response."""
         self.expect_response(None)
+        self._bytes_max = bytes_max
         self.transport.write(data)
         await self.completed
         return self.response()
@@ -244,7 +262,8 @@ class _ClientConnection(FlowControl):
         self._headers: dict[str, str] = {}
         self._pieces: list[bytes] = []
         self._size = 0
-        self._received_at = self._loop.time()
+        self._bytes_max = RESPONSE_BYTES_MAX
+        self.received_at = self._loop.time()
         self.completed = self._loop.create_future()
         # Retrieve the exception, so that asyncio does not log it if the future is never awaited.
         self.completed.add_done_callback(lambda done: done.cancelled() or done.exception())
@@ -282,7 +301,7 @@ class _ClientConnection(FlowControl):
     # Called by the event loop.
 
     def data_received(self, data: bytes) -> None:
-        self._received_at = self._loop.time()
+        self.received_at = self._loop.time()
         if self.completed.done():
             self.is_reusable = False
             self.abort()
@@ -300,7 +319,7 @@ class _ClientConnection(FlowControl):
             self._complete(error)
             return
         self._size += len(data)
-        if self._size > RESPONSE_BYTES_MAX or (not self.status and self._size > HEAD_BYTES_MAX):
+        if self._size > self._bytes_max or (not self.status and self._size > HEAD_BYTES_MAX):
             self._complete(HttpError("the response is too large"))
 
     def _deliver(self) -> None:
@@ -347,7 +366,7 @@ class _ClientConnection(FlowControl):
             TimeoutError: nothing arrived for `seconds`.
         """
         while not self.completed.done():
-            left = self._received_at + seconds - self._loop.time()
+            left = self.received_at + seconds - self._loop.time()
             if left <= 0:
                 raise TimeoutError(f"nothing received for {seconds:g} s")
             await asyncio.wait([self.completed], timeout=left)

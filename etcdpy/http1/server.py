@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import heapq
 from typing import TYPE_CHECKING
 
 from etcdpy.http1.connection import ServerConnection
@@ -35,6 +36,7 @@ class HttpServer:
         self.limits = limits or HttpLimits()
         self.loop = asyncio.get_running_loop()
         self.connections: set[ServerConnection] = set()
+        self._evicted: set[ServerConnection] = set()  # until the event loop reports them as closed
         self.tasks: set[asyncio.Task[None]] = set()
         self._is_closing = False
         self._empty = asyncio.Event()
@@ -53,23 +55,27 @@ class HttpServer:
     def add(self, connection: ServerConnection) -> None:
         """Add a new connection.
 
-        If there are too many, close the one that has been silent for the longest time.
+        If there are too many, close those that have been silent for the longest time. Under a large limit
+        these are several, because finding them takes a pass over all connections.
         """
         self.connections.add(connection)
         connections_max = self.limits.connections_max
         if self._is_closing:
             connection.abort()
-        elif connections_max is not None and len(self.connections) > connections_max:
+        elif connections_max is not None and len(self.connections) - len(self._evicted) > connections_max:
             silent = [
                 (since, number, one)
                 for number, one in enumerate(self.connections)
                 if (since := one.silent_since) is not None and not one.transport.is_closing()
             ]
-            min(silent)[2].abort()
+            for _, _, one in heapq.nsmallest(1 + connections_max // 128, silent):
+                self._evicted.add(one)
+                one.abort()
 
     def remove(self, connection: ServerConnection) -> None:
         """Remove a closed connection."""
         self.connections.discard(connection)
+        self._evicted.discard(connection)
         if not self.connections:
             self._empty.set()
 

@@ -1,14 +1,13 @@
-"""HTTP client for requests to other members that are not raft messages, with retries when the leader changes.
+"""HTTP client for requests to other members that are not raft messages.
 
-A request to the leader is repeated until a response is final or the request timeout has passed, because there
-may be an election under way. When the leader changes, the request is cancelled and sent to the new leader:
-the former one may be frozen. `peer.leader_requests` defines which responses are final.
+`peer.leader_requests` defines the requests to the leader, and which of their responses are final.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from google.protobuf.message import DecodeError
@@ -16,94 +15,91 @@ from google.protobuf.message import DecodeError
 from etcdpy.cluster.member import MalformedMember
 from etcdpy.cluster.version import BadVersion, Version
 from etcdpy.peer.headers import CLUSTER_ID
-from etcdpy.peer.leader_requests import LeaderRequests, parse_hash
-from etcdpy.server.errors import NoLeader, Timeout
-from etcdpy.server.proposals import Result
+from etcdpy.peer.leader_requests import LeaderRequests, parse_hash, serve_request
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Mapping
+    from collections.abc import Awaitable, Callable, Coroutine, Mapping
 
-    from etcdpy.cluster import Member as ClusterMember
-    from etcdpy.http1.client import HttpClient
-    from etcdpy.peer.leader_requests import ParseResponse
+    from etcdpy.http1.client import ClientResponse, HttpClient
+    from etcdpy.peer.forwarded_calls import Post
+    from etcdpy.peer.local_member import LocalMember
     from etcdpy.server.background.corruption_check import PeerHash
     from etcdpy.server.member import Member
-    from etcdpy.server.proposals import Done
 
 T = TypeVar("T")
 
-RETRY_PAUSE_S = 0.05
 VERSION_TIMEOUT_S = 2.0
 # Hashing a large store is slow.
 HASH_TIMEOUT_S = 60.0
+# The response to LeaseTimeToLive may have all keys of the store. This is the limit of a gRPC message.
+LEADER_RESPONSE_BYTES_MAX = 2**31 - 1
 
 
 class PeerCalls(LeaderRequests):
     """Implements `server.runtime.PeerCalls` over HTTP."""
 
-    def __init__(self, member: Member, client: HttpClient) -> None:
-        super().__init__(member)
+    def __init__(self, member: Member, client: HttpClient, local_member: LocalMember) -> None:
+        super().__init__(member, self)
         self._client = client
+        self._local_member = local_member
         self._loop = asyncio.get_running_loop()
         self._headers = {CLUSTER_ID: f"{member.cluster_id:x}"}
         self._tasks: set[asyncio.Task[Any]] = set()
-        # Pending requests to a leader, with the leader's id.
-        self._leader_requests: dict[asyncio.Task[Result | None], int] = {}
+        self._is_stopped = False
 
-    # Requests to the leader.
+    # Implements `LeaderLink`.
 
-    def leader_changed(self, leader_id: int) -> None:
-        """Cancel the requests to the former leader; they are sent again to the new one."""
-        for request, receiver_id in self._leader_requests.items():
-            if receiver_id != leader_id:
-                request.cancel()
-
-    def _send_to_leader(
-        self, path: str, data: bytes, parse: ParseResponse, done: Done, token: str = ""
-    ) -> None:
-        self._spawn(self._repeat_until_final(path, data, parse, done, token))
-
-    async def _repeat_until_final(
-        self, path: str, data: bytes, parse: ParseResponse, done: Done, token: str
-    ) -> None:
-        member = self._member
-        deadline = self._loop.time() + member.request_timeout_s
-        failure: Exception = NoLeader()
-        headers = {**self._headers, "Authorization": token} if token else self._headers
-        while (left := deadline - self._loop.time()) > 0:
-            leader = member.state.membership.get(member.leader_id)
-            if leader is not None:
-                failure = Timeout()
-                request = self._spawn(self._post(leader, path, data, headers, parse, left))
-                self._leader_requests[request] = leader.id
-                await asyncio.wait([request])
-                del self._leader_requests[request]
-                result = None if request.cancelled() else request.result()
-                if result is not None:
-                    done(result)
-                    return
-            await asyncio.sleep(RETRY_PAUSE_S)
-        done(Result(error=failure))
-
-    async def _post(
+    def post(
         self,
-        leader: ClusterMember,
-        path: str,
-        data: bytes,
-        headers: Mapping[str, str],
-        parse: ParseResponse,
+        member_id: int,
+        request: Post,
+        parse: Callable[[int, bytes], T | None],
         timeout_s: float,
-    ) -> Result | None:
-        """Send a request to the leader's URLs in turn. Return the first final result, None without one."""
-        for url in leader.peer_urls:
-            try:
-                answer = await self._client.request("POST", url, path, data, headers, seconds=timeout_s)
-                result = parse(answer.status, answer.body)
-            except (OSError, DecodeError, MalformedMember):
-                continue
-            if result is not None:
-                return result
-        return None
+        done: Callable[[T | None], None],
+    ) -> Callable[[], object]:
+        """Call `done` later with the parsed response, or with None. Return a function that cancels this."""
+
+        async def send() -> None:
+            if member_id == self._local_member.member_id:  # elected since it has queued the request
+                done(await self._serve_here(request, parse, timeout_s))
+                return
+            leader = self._member.state.membership.get(member_id)
+            headers = {**self._headers, "Authorization": request.token} if request.token else self._headers
+            urls = () if leader is None else leader.peer_urls
+            ask = partial(
+                self._client.request,
+                "POST",
+                path=request.path,
+                body=request.data,
+                headers=headers,
+                seconds=timeout_s,
+                bytes_max=LEADER_RESPONSE_BYTES_MAX,
+            )
+            done(await try_urls(self._client, urls, ask, parse))
+
+        return self._spawn(send()).cancel
+
+    async def _serve_here(
+        self, request: Post, parse: Callable[[int, bytes], T | None], timeout_s: float
+    ) -> T | None:
+        responses: asyncio.Queue[tuple[int, bytes]] = asyncio.Queue()
+        serve_request(self._local_member, request, lambda status, body: responses.put_nowait((status, body)))
+        try:
+            async with asyncio.timeout(timeout_s):
+                return parse(*await responses.get())
+        except TimeoutError:
+            return None
+
+    def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
+        """Run a callback after a delay, unless `stop` has been called by then."""
+        if delay_s:
+            self._loop.call_later(delay_s, self._run, callback)
+        else:
+            self._loop.call_soon(self._run, callback)
+
+    def _run(self, callback: Callable[[], None]) -> None:
+        if not self._is_stopped:
+            callback()
 
     # Requests to all other members.
 
@@ -133,17 +129,12 @@ class PeerCalls(LeaderRequests):
 
     async def _fetch_hash(self, urls: tuple[str, ...], revision: int) -> PeerHash | None:
         body = json.dumps({"revision": revision}).encode()
-        for url in urls:
-            try:
-                answer = await self._client.request(
-                    "GET", url, "/members/hashkv", body, self._headers, seconds=HASH_TIMEOUT_S
-                )
-            except OSError:
-                continue
-            found = parse_hash(answer.body)
-            if found is not None:
-                return found
-        return None
+
+        def ask(url: str) -> Awaitable[ClientResponse]:
+            path = "/members/hashkv"
+            return self._client.request("GET", url, path, body, self._headers, seconds=HASH_TIMEOUT_S)
+
+        return await try_urls(self._client, urls, ask, lambda status, answer: parse_hash(answer))
 
     def _spawn(self, work: Coroutine[object, object, T]) -> asyncio.Task[T]:
         task = self._loop.create_task(work)
@@ -153,23 +144,44 @@ class PeerCalls(LeaderRequests):
 
     async def stop(self) -> None:
         """Cancel all pending requests."""
+        self._is_stopped = True
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def fetch_version_fields(client: HttpClient, urls: tuple[str, ...]) -> Mapping[str, object] | None:
-    """Request /version from a member's URLs in turn. Return the first JSON object, None if there is none."""
-    for url in urls:
+async def try_urls(
+    client: HttpClient,
+    urls: tuple[str, ...],
+    ask: Callable[[str], Awaitable[ClientResponse]],
+    parse: Callable[[int, bytes], T | None],
+) -> T | None:
+    """Send a request to a member's URLs in turn. Return the first response that `parse` accepts, or None.
+
+    URLs whose last request failed come last, so that a dead one does not delay every request.
+    """
+    for url in sorted(urls, key=client.has_failed):
         try:
-            answer = await client.request("GET", url, "/version", seconds=VERSION_TIMEOUT_S)
-            parsed = json.loads(answer.body)
-        except (OSError, ValueError):
+            answer = await ask(url)
+            parsed = parse(answer.status, answer.body)
+        except (OSError, ValueError, DecodeError, MalformedMember):
             continue
-        if isinstance(parsed, dict):
+        if parsed is not None:
             return parsed
     return None
+
+
+async def fetch_version_fields(client: HttpClient, urls: tuple[str, ...]) -> Mapping[str, object] | None:
+    """Request /version from a member's URLs in turn. Return the first JSON object, None if there is none."""
+
+    def parse(status: int, body: bytes) -> Mapping[str, object] | None:
+        parsed = json.loads(body)
+        return parsed if isinstance(parsed, dict) else None
+
+    return await try_urls(
+        client, urls, lambda url: client.request("GET", url, "/version", seconds=VERSION_TIMEOUT_S), parse
+    )
 
 
 def parse_version(text: object) -> Version | None:

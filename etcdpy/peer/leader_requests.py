@@ -1,19 +1,20 @@
 """Encodes the requests that a follower forwards to the leader, and parses the responses; no I/O.
 
-`peer.calls` sends them over HTTP. In the simulator they are function calls (`testing.simulation.peers`).
+`peer.forwarded_calls` queues and repeats them. `peer.calls` sends them over HTTP. In the simulator they are
+function calls (`testing.simulation.peers`).
 """
 
 from __future__ import annotations
 
 import json
-from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING
 
 from etcdpy.cluster.member import decode_members
 from etcdpy.cluster.membership import MemberNotFound, MemberNotLearner
-from etcdpy.lease import LeaseNotFound
+from etcdpy.peer.forwarded_calls import RENEW, ForwardedCalls, Post
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
+from etcdpy.server import renewal_batches
 from etcdpy.server.background.corruption_check import PeerHash
 from etcdpy.server.errors import LearnerNotReady
 from etcdpy.server.proposals import Result
@@ -21,36 +22,28 @@ from etcdpy.server.proposals import Result
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.peer.forwarded_calls import LeaderLink
+    from etcdpy.peer.local_member import LocalMember
     from etcdpy.server.member import Member
     from etcdpy.server.proposals import Done
 
-    # Converts status and body of a response to a result; None if the request has to be repeated.
-    ParseResponse = Callable[[int, bytes], Result | None]
-
-RENEW, TIME_TO_LIVE, PROMOTE = "/leases", "/leases/internal", "/members/promote/"
+TIME_TO_LIVE, PROMOTE = "/leases/internal", "/members/promote/"
 
 
-class LeaderRequests(ABC):
-    """Implements `server.member_api.Forwarding`. Subclasses define how a request is sent to the leader."""
+class LeaderRequests:
+    """Implements `server.member_api.Forwarding`. `link` sends the requests."""
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: Member, link: LeaderLink) -> None:
         self._member = member
+        self._forwarded = ForwardedCalls(member, link)
 
-    @abstractmethod
-    def _send_to_leader(
-        self, path: str, data: bytes, parse: ParseResponse, done: Done, token: str = ""
-    ) -> None:
-        """Repeat a request until the response is final or the request timeout has passed."""
+    def leader_changed(self, leader_id: int) -> None:
+        """Cancel the requests to the former leader; they are sent again to the new one."""
+        self._forwarded.leader_changed(leader_id)
 
     def renew_lease(self, lease_id: int, done: Done) -> None:
         """Forward a LeaseKeepAlive request."""
-
-        def parse(status: int, body: bytes) -> Result | None:
-            if status == 404:
-                return Result(error=LeaseNotFound(f"lease {lease_id:x}"))
-            return Result(pb.LeaseKeepAliveResponse.FromString(body)) if status == 200 else None
-
-        self._send_to_leader(RENEW, pb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString(), parse, done)
+        self._forwarded.renew(lease_id, done)
 
     def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
         """Forward a LeaseTimeToLive request."""
@@ -68,7 +61,7 @@ class LeaderRequests(ABC):
         # Without the client's unknown fields, which leaders of etcd 3.5 and 3.6 may refuse.
         known = pb.LeaseTimeToLiveRequest(ID=request.ID, keys=request.keys)
         data = LeaseInternalRequest(LeaseTimeToLiveRequest=known).SerializeToString()
-        self._send_to_leader(TIME_TO_LIVE, data, parse, done)
+        self._forwarded.send(Post(TIME_TO_LIVE, data), parse, done)
 
     def promote(self, member_id: int, token: str, done: Done) -> None:
         """Forward a MemberPromote request.
@@ -96,7 +89,19 @@ class LeaderRequests(ABC):
                 return Result(error=LearnerNotReady() if not_ready else MemberNotLearner())
             return None
 
-        self._send_to_leader(f"{PROMOTE}{member_id}", b"", parse, done, token)
+        self._forwarded.send(Post(f"{PROMOTE}{member_id}", b"", token), parse, done)
+
+
+def serve_request(leader: LocalMember, request: Post, done: Callable[[int, bytes], None]) -> None:
+    """Pass a forwarded request to a member of this process. Call `done(status, body)`."""
+    if request.path == renewal_batches.PATH:
+        leader.renew_leases(request.data, done)
+    elif request.path == RENEW:
+        leader.renew_lease(request.data, done)
+    elif request.path == TIME_TO_LIVE:
+        leader.lease_time_to_live(request.data, done)
+    else:
+        leader.promote(int(request.path.removeprefix(PROMOTE)), request.token, done)
 
 
 def parse_hash(body: bytes) -> PeerHash | None:

@@ -32,6 +32,8 @@ from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.raft.messages import MessageType
+from etcdpy.server import renewal_batches
+from etcdpy.server.descriptors import peer_connections_max
 from etcdpy.server.snapshots import BadSnapshot
 
 if TYPE_CHECKING:
@@ -49,9 +51,6 @@ SNAPSHOT_ENVELOPE_BYTES_MAX = 64 * 1024 * 1024
 SMALL_BODY_BYTES_MAX = 64 * 1024
 # A snapshot upload is aborted if no data arrives for this time.
 SNAPSHOT_READ_TIMEOUT_S = 10.0
-# `rpc.port.listeners` reserves file descriptors for these. A peer needs at most eight: two streams, four
-# pipeline workers, a probe and a snapshot. If the limit is reached, idle connections are closed.
-CONNECTIONS_MAX = 100
 
 
 class PeerListener:
@@ -72,10 +71,13 @@ class PeerListener:
             "/members/hashkv": ("GET", self._hash_kv),
             "/leases": ("POST", self._leases),
             "/leases/internal": ("POST", self._leases_internal),
+            renewal_batches.PATH: ("POST", self._renewal_batch),
             "/downgrade/enabled": ("GET", self._downgrade_enabled),
             "/version": ("GET", self._version),
         }
-        self.server = HttpServer(self.handle, self._report, HttpLimits(connections_max=CONNECTIONS_MAX))
+        self.server = HttpServer(
+            self.handle, self._report, HttpLimits(connections_max=peer_connections_max())
+        )
 
     def _report(self, error: Exception) -> None:
         self._log.error("failed to handle a request of a peer", error=repr(error))
@@ -221,6 +223,11 @@ class PeerListener:
     async def _leases(self, request: Request) -> Response | None:
         body = await request.body.read(SMALL_BODY_BYTES_MAX)
         return await _response_of(lambda done: self._local_member.renew_lease(body, done))
+
+    async def _renewal_batch(self, request: Request) -> Response | None:
+        body = await request.body.read(SMALL_BODY_BYTES_MAX)
+        renew = self._local_member.renew_leases
+        return await _response_of(lambda done: renew(body, done), "application/octet-stream")
 
     async def _leases_internal(self, request: Request) -> Response | None:
         body = await request.body.read(SMALL_BODY_BYTES_MAX)

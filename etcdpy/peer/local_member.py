@@ -62,6 +62,9 @@ class LocalMember(Protocol):
     def renew_lease(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
         """Handle POST /leases."""
 
+    def renew_leases(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
+        """Handle a batch of renewals (`server.renewal_batches`)."""
+
     def lease_time_to_live(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
         """Handle POST /leases/internal."""
 

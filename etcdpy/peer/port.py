@@ -33,6 +33,8 @@ STREAMS_CLOSE_TIMEOUT_S = 0.1
 TICK_INTERVAL_S = 1.0
 # A client that stops in the middle of a TLS handshake occupies a file descriptor until then.
 HANDSHAKE_TIMEOUT_S = 10.0
+# While the leader pauses, etcd followers open a connection for each renewal.
+BACKLOG = 4096
 
 
 class PeerPort:
@@ -56,7 +58,7 @@ class PeerPort:
             write_timeout_s=config.raft_write_timeout_s,
             local_address=local_address_of(config) if config.features["SetMemberLocalAddr"] else None,
         )
-        self.calls = PeerCalls(member, self.transport.client)
+        self.calls = PeerCalls(member, self.transport.client, local_member)
         self._listener = PeerListener(local_member, self.transport, log, tls)
         self._servers: list[asyncio.Server] = []
         self._ticking: asyncio.Task[None] | None = None
@@ -71,7 +73,7 @@ class PeerPort:
             OSError: an address cannot be bound.
         """
         for url in urls:
-            options: dict[str, Any] = {"start_serving": False}
+            options: dict[str, Any] = {"start_serving": False, "backlog": BACKLOG}
             if url.is_secure:
                 assert self._tls is not None, f"{url} without TLS files was not refused"
                 options |= {"ssl": self._tls.server_context, "ssl_handshake_timeout": HANDSHAKE_TIMEOUT_S}

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 from etcdpy.server.errors import Timeout
@@ -28,7 +28,8 @@ class _Round:
     started_at: float
     requested_at: float
     contexts: set[bytes]
-    readers: list[ReadDone] = field(default_factory=list)
+    readers: list[ReadDone]
+    leader_checks: list[ReadDone]
 
 
 class ReadQueue:
@@ -45,6 +46,7 @@ class ReadQueue:
         self._new_id = new_id
         self._timeout_s = timeout_s
         self.arrived: list[ReadDone] = []
+        self._leader_checks: list[ReadDone] = []
         self._round: _Round | None = None
         self.confirmed: deque[tuple[int, list[ReadDone]]] = deque()
         self.slow = 0
@@ -53,6 +55,17 @@ class ReadQueue:
     def add(self, done: ReadDone) -> None:
         """Call `done` after the next round, when its index has been applied."""
         self.arrived.append(done)
+
+    def add_leader_check(self, done: ReadDone) -> None:
+        """Call `done` after the next round, whatever has been applied."""
+        waiting = [done]
+
+        def once(error: Exception | None) -> None:
+            if waiting:
+                waiting.pop()(error)
+
+        self._leader_checks.append(once)
+        self.arrived.append(once)  # starts the round and receives its errors
 
     def wait_for(self, index: int, done: ReadDone) -> None:
         """Call `done` when `index` has been applied, without a round."""
@@ -66,8 +79,8 @@ class ReadQueue:
         if self._round is not None or not self.arrived:
             return None
         context = self._new_id().to_bytes(8, "big")
-        self._round = _Round(now, now, {context}, self.arrived)
-        self.arrived = []
+        self._round = _Round(now, now, {context}, self.arrived, self._leader_checks)
+        self.arrived, self._leader_checks = [], []
         return context
 
     def retry(self, now: float, *, at_once: bool = False) -> bytes | None:
@@ -92,6 +105,8 @@ class ReadQueue:
             return
         self._round = None
         self.confirmed.append((index, current.readers))
+        for done in current.leader_checks:
+            done(None)
 
     def release(self, applied: int) -> None:
         """Call the readers whose index has been applied."""

@@ -343,6 +343,14 @@ class Member:
         self._reads.add(done)
         self.on_work()
 
+    def confirm_leader(self, done: ReadDone) -> None:
+        """Like `confirm_read`, but without waiting for entries to be applied, which may take seconds."""
+        if self.is_stopped:
+            done(Stopped())
+            return
+        self._reads.add_leader_check(done)
+        self.on_work()
+
     def _confirm_as_only_voter(self) -> bool:
         """Return whether a read is linearizable now. Used only if this member is the only voter."""
         if self.node.role is not Role.LEADER:
@@ -411,11 +419,11 @@ class Member:
         if now - last > self._late_s and self.is_leader:
             self.metrics.late_heartbeats += len(self.state.membership.members) - 1
             self._unconfirmed_pauses += 1
-            self.confirm_read(self._leadership_confirmed)
+            self.confirm_leader(self._leadership_confirmed)
 
     def _leadership_confirmed(self, error: Exception | None) -> None:
         if error is not None and self.is_leader and not self.is_stopped:
-            self.confirm_read(self._leadership_confirmed)
+            self.confirm_leader(self._leadership_confirmed)
         else:
             self._unconfirmed_pauses -= 1
 

@@ -10,14 +10,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 from etcdpy.cluster.version import Version, is_too_old
-from etcdpy.lease import LeaseError, LeaseExpired, NotPrimary
+from etcdpy.lease import LeaseError, LeaseNotFound
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.background.defragmentation import defragment
 from etcdpy.server.downgrade import Downgrades
-from etcdpy.server.errors import BadLeaderTransferee, LeaderChanged, NotLeader
+from etcdpy.server.errors import BadLeaderTransferee, NotLeader
 from etcdpy.server.proposals import Result
+from etcdpy.server.renewal_batches import MUST_WAIT, NOT_FOUND
 from etcdpy.server.report.status import StatusReport
 
 if TYPE_CHECKING:
@@ -184,31 +185,53 @@ class MemberApi:
 
     def renew_lease(self, lease_id: int, done: Done) -> None:
         """Renew a lease at the leader, which decides when leases expire."""
-        # Forwarding repeats the request until a leader answers it, which may be this member.
-        self.renew_lease_here(lease_id, done, lambda: self._forwarding.renew_lease(lease_id, done))
+        if self._member.is_leader:
+            self.renew_lease_here(lease_id, done, lambda: self._forwarding.renew_lease(lease_id, done))
+        else:
+            self._forwarding.renew_lease(lease_id, done)
 
     def renew_lease_here(self, lease_id: int, done: Done, otherwise: Callable[[], None]) -> None:
-        """Renew a lease if this member has the deadlines of the leases, else call `otherwise`."""
-        self._at_leader(lambda: self._renew_lease(lease_id, done, otherwise), otherwise, done)
+        """Renew a lease if this member is the leader, else call `otherwise`."""
+        self.at_leader(lambda: self._renew_lease(lease_id, done, otherwise), otherwise, done)
 
-    def _at_leader(self, here: Callable[[], None], otherwise: Callable[[], None], done: Done) -> None:
-        """Call `here` if this member is the leader, else `otherwise`.
+    def renew_lease_now(self, lease_id: int) -> int:
+        """Renew a lease within `at_leader`. Return its TTL, or `NOT_FOUND` or `MUST_WAIT`."""
+        member = self._member
+        lessor = member.state.lessor
+        lease = lessor.lookup(lease_id)
+        if lease is None:
+            # Its grant may be among the entries that are committed and not applied.
+            return NOT_FOUND if member.applied_index >= member.node.commit else MUST_WAIT
+        if lease.has_expired:
+            return MUST_WAIT
+        if lease.remaining_ttl:
+            # The next leader would start with the remaining time of the last checkpoint, which is too short
+            # now.
+            reset = pb.LeaseCheckpoint(ID=lease_id, remaining_TTL=0)
+            member.propose_as_leader("lease_checkpoint", pb.LeaseCheckpointRequest(checkpoints=[reset]))
+        return lessor.renew(lease_id, member.clock())
 
-        After a pause of the process, a quorum has to confirm the leader first, because there may be a new
-        one.
+    def at_leader(self, here: Callable[[], None], otherwise: Callable[[], None], done: Done) -> None:
+        """Call `here` if this member is the leader, else `otherwise`. `done` receives an error instead.
+
+        A leader that was just elected waits until it has applied its first entry, which gives it the
+        deadlines of the leases. After a pause of the process, a quorum has to confirm the leader first,
+        because there may be a new one.
         """
         member = self._member
 
         def confirmed(error: Exception | None) -> None:
             if error is not None:
                 done(Result(error=error))
-            elif member.is_leader:
+            elif member.is_leader and member.state.lessor.is_primary:
                 here()
             else:
                 otherwise()
 
-        if member.is_leader and not member.is_confirmed_leader:
-            member.confirm_read(confirmed)
+        if member.is_leader and not member.state.lessor.is_primary:
+            member.confirm_read(confirmed)  # a read index is never before the first entry of the term
+        elif member.is_leader and not member.is_confirmed_leader:
+            member.confirm_leader(confirmed)
         else:
             confirmed(None)
 
@@ -217,38 +240,25 @@ class MemberApi:
     ) -> None:
         member = self._member
         lessor = member.state.lessor
-        lease = lessor.lookup(lease_id)
-        if lease is None and not is_caught_up:
-            # Its grant may be among the entries that are committed and not applied.
+        ttl = self.renew_lease_now(lease_id)
+        if ttl > 0:
+            done(Result(pb.LeaseKeepAliveResponse(ID=lease_id, TTL=ttl)))
+        elif lessor.lookup(lease_id) is not None:
+            # If another member is elected before the revocation, it fails and the lease continues there.
+            lessor.when_revoked(lease_id, lambda: self.renew_lease_here(lease_id, done, otherwise))
+        elif ttl == NOT_FOUND or is_caught_up:
+            done(Result(error=LeaseNotFound(f"lease {lease_id:x} not found")))
+        else:
+
             def caught_up(error: Exception | None) -> None:
                 if error is None:
-                    self._at_leader(
+                    self.at_leader(
                         lambda: self._renew_lease(lease_id, done, otherwise, True), otherwise, done
                     )
                 else:
                     done(Result(error=error))
 
             member.when_caught_up(caught_up)
-            return
-        if lease is not None and lease.remaining_ttl:
-            # The next leader would start with the remaining time of the last checkpoint, which is too short
-            # now.
-            reset = pb.LeaseCheckpoint(ID=lease_id, remaining_TTL=0)
-            member.propose_as_leader("lease_checkpoint", pb.LeaseCheckpointRequest(checkpoints=[reset]))
-        try:
-            ttl = lessor.renew(lease_id, member.clock())
-        except LeaseExpired:
-            # If another member is elected before the revocation, it fails and the lease continues there.
-            lessor.when_revoked(lease_id, lambda: self.renew_lease_here(lease_id, done, otherwise))
-            return
-        except NotPrimary:
-            # This member has been elected, but has not yet applied all entries of earlier terms.
-            otherwise()
-            return
-        except LeaseError as error:
-            done(Result(error=error))
-            return
-        done(Result(pb.LeaseKeepAliveResponse(ID=lease_id, TTL=ttl)))
 
     def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
         """Look up the remaining time of a lease at the leader."""
@@ -263,7 +273,7 @@ class MemberApi:
             elif request.keys and member.state.applier.is_busy:
                 member.when_caught_up(look_up)  # an unfinished entry may have detached some of the keys
             else:
-                self._at_leader(lambda: self._lease_time_to_live(request, done), forward, done)
+                self.at_leader(lambda: self._lease_time_to_live(request, done), forward, done)
 
         if member.is_leader:
             member.when_caught_up(look_up)  # the grant may be among the entries that are not applied
@@ -278,11 +288,7 @@ class MemberApi:
         if lease is None:
             done(Result(pb.LeaseTimeToLiveResponse(ID=request.ID, TTL=-1), revision=revision))
             return
-        try:
-            remaining = lessor.time_to_live(lease.id, member.clock())
-        except NotPrimary:
-            done(Result(error=LeaderChanged()))
-            return
+        remaining = lessor.time_to_live(lease.id, member.clock())
         response = pb.LeaseTimeToLiveResponse(ID=lease.id, TTL=remaining, grantedTTL=lease.ttl)
         if request.keys:
             response.keys.extend(lessor.keys(lease.id))

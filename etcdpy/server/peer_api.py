@@ -19,6 +19,7 @@ from etcdpy.mvcc import Compacted, FutureRevision
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from etcdpy.raft.errors import LogDiverged
+from etcdpy.server import renewal_batches
 from etcdpy.server.errors import LearnerNotReady, PermanentlyRemoved
 from etcdpy.server.membership_changes import NOT_READY
 from etcdpy.server.report.status import versions_json
@@ -172,6 +173,33 @@ class PeerApi:
 
         at_once = self._renews_at_once and self.member.state.lessor.lookup(request.ID) is not None
         self._call_as_leader(renew, done, at_once=at_once)
+
+    def renew_leases(self, data: bytes, done: Respond) -> None:
+        """Handle a batch of renewals. Call `done(status, body)`.
+
+        The batch waits only for what all renewals need, never for one of its leases.
+        """
+        lease_ids = renewal_batches.decode(data)
+        if lease_ids is None:
+            done(400, b"error unmarshalling request")
+            return
+
+        def refuse(_: object = None) -> None:
+            done(503, b"not a primary lessor")
+
+        def renew() -> None:
+            done(200, renewal_batches.encode([self.api.renew_lease_now(one) for one in lease_ids]))
+
+        def caught_up(error: Exception | None) -> None:
+            if error is None:
+                self.api.at_leader(renew, refuse, refuse)
+            else:
+                refuse()
+
+        if self._renews_at_once:
+            caught_up(None)
+        else:
+            self.member.when_caught_up(caught_up)
 
     def lease_time_to_live(self, data: bytes, done: Respond) -> None:
         """Handle POST /leases/internal. Call `done(status, body)`."""

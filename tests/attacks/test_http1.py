@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.http1.limits import HttpLimits
-from etcdpy.peer.listener import CONNECTIONS_MAX
+from etcdpy.server.descriptors import FORWARDING_CONNECTIONS_MAX, PEER_CONNECTIONS_MIN
 from tests.attacks.harness import run
 from tests.rpc.listening import Peer
 from tests.support.groups import sized
@@ -72,7 +72,7 @@ def test_slow_requests(under_attack: AttackedServer, port: str) -> None:
     with under_attack.background_client():
 
         async def attack() -> None:
-            peers = [await connect(under_attack, port) for _ in range(2 * CONNECTIONS_MAX)]
+            peers = [await connect(under_attack, port) for _ in range(2 * PEER_CONNECTIONS_MIN)]
             for turn in range(5):
                 for number, peer in enumerate(peers):
                     peer.write(incomplete_requests[number % 3] if not turn else b"x")
@@ -145,11 +145,13 @@ def test_thousands_of_idle_connections(under_attack: AttackedServer, port: str) 
     with under_attack.background_client():
 
         async def attack() -> None:
-            peers = [await connect(under_attack, port) for _ in range(sized(1000, 3000))]
+            limit = PEER_CONNECTIONS_MIN + FORWARDING_CONNECTIONS_MAX
+            count = limit + 200 if port == "peer" else sized(1000, 3000)
+            peers = [await connect(under_attack, port) for _ in range(count)]
             assert (await (await connect(under_attack, port)).http_request(head("GET", GET_PATHS[port])))[
                 0
             ] == 200
             if port == "peer":
-                await wait_until(lambda: sum(not peer.reader.at_eof() for peer in peers) <= CONNECTIONS_MAX)
+                await wait_until(lambda: sum(not peer.reader.at_eof() for peer in peers) <= limit)
 
         run(attack)

@@ -7,10 +7,12 @@ import gc
 import pytest
 
 from etcdpy.http2 import ErrorCode, Limits
+from etcdpy.lease import LeaseNotFound
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.rpc.services import Health, make_router
 from etcdpy.rpc.services.lease import PENDING_BYTES_MAX, QUEUED_RENEWALS_MAX
+from etcdpy.server.proposals import Result
 from tests.http2 import wire
 from tests.rpc.fakes import FakeMember
 from tests.rpc.grpc_wire import MemoryClient, StreamResponse, pack_message
@@ -179,3 +181,18 @@ def test_stream_of_a_client_that_does_not_read_is_paused(member: FakeMember) -> 
     client.send_window_update(1, 10_000_000)
     assert renewals_of(client.response(1)) == [(LEASE, 60)] * requested
     assert not call.is_paused
+
+
+def test_waiting_renewal_does_not_delay_the_next_ones_of_its_stream(member: FakeMember) -> None:
+    """They take effect at once. Only their responses keep the order."""
+    waiting = {}
+    member.maybe_renew_lease = lambda lease_id: 60 if lease_id == LEASE else None
+    member.renew_lease = waiting.__setitem__
+    client = connect(member)
+    client.send(open_frame(client, 1), wire.body(1, renewal(1) + renewal(LEASE) + renewal(2), end=True))
+    waiting[2](Result(pb.LeaseKeepAliveResponse(ID=2, TTL=20)))
+    client.flush()
+    waiting[1](Result(error=LeaseNotFound()))
+    client.flush()
+    assert renewals_of(client.response(1)) == [(1, 0), (LEASE, 60), (2, 20)]
+    assert client.response(1).status == (0, "")

@@ -19,7 +19,7 @@ from etcdpy.proto.health_pb2 import (
 )
 from etcdpy.rpc.services import Health, make_router
 from etcdpy.rpc.services.auth import PROPOSED
-from etcdpy.rpc.services.lease import QUEUED_RENEWALS_MAX, Lease
+from etcdpy.rpc.services.lease import QUEUED_RENEWALS_MAX, RUNNING_RENEWALS_MAX, Lease
 from etcdpy.rpc.services.maintenance import SNAPSHOT_PENDING_BYTES_MAX, Maintenance
 from etcdpy.server.errors import LearnerNotReady, NotLeader, NotSupported
 from tests.rpc.fakes import FakeMember, FakeSnapshot, RecordingCall
@@ -109,15 +109,15 @@ class TestLease:
         Lease(member).keep_alive(call, b"")
         assert call.on_message is not None
         assert call.on_half_close is not None
-        for _ in range(QUEUED_RENEWALS_MAX + 1):
+        for _ in range(RUNNING_RENEWALS_MAX + QUEUED_RENEWALS_MAX):
             call.on_message(pb.LeaseKeepAliveRequest(ID=7).SerializeToString())
-        assert len(member.delayed) == 1
+        assert len(member.delayed) == RUNNING_RENEWALS_MAX
         assert not call.is_reading
         call.on_half_close()
         while member.delayed:
             member.release()
         assert call.is_reading
-        assert len(call.sent) == QUEUED_RENEWALS_MAX + 1
+        assert len(call.sent) == RUNNING_RENEWALS_MAX + QUEUED_RENEWALS_MAX
         assert call.is_finished
 
     def test_queued_renewals_are_dropped_after_a_disconnect(self) -> None:

@@ -10,6 +10,7 @@ from etcdpy.config.settings import Config
 from etcdpy.process import raise_descriptor_limit
 from etcdpy.rpc.port import listeners
 from etcdpy.rpc.port.port import PortLimits
+from etcdpy.server.descriptors import client_connections_max, peer_connections_max
 
 
 class FakeDescriptorLimit:
@@ -27,20 +28,21 @@ class FakeDescriptorLimit:
 
 @pytest.mark.parametrize(
     ("soft", "connections"),
-    [(1024, 874), (100, 1), (1_000_000, 999_850), (resource.RLIM_INFINITY, 1 << 20)],
+    [(1024, 874), (100, 1), (1_000_000, 995_754), (resource.RLIM_INFINITY, (1 << 20) - 4096)],
 )
 def test_connections_are_limited_by_descriptors(
     monkeypatch: pytest.MonkeyPatch, soft: int, connections: int
 ) -> None:
     FakeDescriptorLimit(monkeypatch, soft, soft)
-    assert listeners.connections_max() == connections
+    assert client_connections_max() == connections
+    assert not 1024 <= soft <= 1_000_000 or client_connections_max() + peer_connections_max() == soft - 50
 
 
 def test_soft_limit_is_raised_to_the_hard_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     descriptors = FakeDescriptorLimit(monkeypatch, 1024, 4096)
     raise_descriptor_limit()
     assert descriptors.limits == (4096, 4096)
-    assert listeners.connections_max() == 4096 - listeners.RESERVED_DESCRIPTORS
+    assert (client_connections_max(), peer_connections_max()) == (3178, 868)
 
 
 def test_message_limit_is_the_request_limit_plus_the_overhead_of_grpc() -> None:

@@ -116,14 +116,15 @@ def test_a_renewal_that_waits_for_a_revocation_is_forwarded_to_the_next_leader()
     cluster = ThreeMembers()
     old = cluster.elect()
     cluster.propose(old, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=TTL_S))
-    old.machine.speed = disk(3600.0)  # it cannot commit revocations any more
+    old.member.propose_as_leader = lambda *arguments: None  # its revocations are never committed
     lease = old.member.state.lessor.lookup(LEASE)
     assert lease is not None
     cluster.run_until(lambda: lease.has_expired)
     forwarding, results = Forwarding(), []
     api_of(old, forwarding).renew_lease(LEASE, results.append)
     assert (forwarding.renewed, results) == ([], [])
-    old.member.state.lessor.demote()
+    cluster.disconnect(old, *cluster.others(old))
+    cluster.run_until(lambda: not old.member.state.lessor.is_primary)
     assert (forwarding.renewed, results) == ([LEASE], [])
 
 

@@ -48,9 +48,14 @@ def test_forwarded_lease_requests_are_refused() -> None:
     assert answers == [(400, b"not a primary lessor")] * 2
 
 
-def test_the_renewal_of_a_client_is_repeated_until_it_succeeds() -> None:
+def test_requests_of_clients_wait_for_the_first_entry() -> None:
     cluster = ThreeMembers()
-    results: list[Result] = []
-    change_leader(cluster).api.renew_lease(LEASE, results.append)
-    cluster.run_until(lambda: bool(results))
-    assert results[0].response == pb.LeaseKeepAliveResponse(ID=LEASE, TTL=TTL_S)
+    renewed: list[Result] = []
+    found: list[Result] = []
+    new = change_leader(cluster)
+    new.peers.post = lambda *arguments: pytest.fail("the leader has forwarded a request")
+    new.api.renew_lease(LEASE, renewed.append)
+    new.api.lease_time_to_live(pb.LeaseTimeToLiveRequest(ID=LEASE), found.append)
+    cluster.run_until(lambda: bool(renewed and found))
+    assert renewed[0].response == pb.LeaseKeepAliveResponse(ID=LEASE, TTL=TTL_S)
+    assert (found[0].error, found[0].response.grantedTTL) == (None, TTL_S)

@@ -6,7 +6,6 @@ Builds the limits and the TLS contexts from the configuration. `member_port` has
 from __future__ import annotations
 
 import asyncio
-import resource
 import time
 from collections import Counter
 from pathlib import Path
@@ -22,6 +21,7 @@ from etcdpy.rpc.port.memory import memory_bytes
 from etcdpy.rpc.port.port import Port, PortLimits
 from etcdpy.rpc.port.scheme_detection import UndecidedConnection
 from etcdpy.rpc.port.timer_wheel import TimerWheel
+from etcdpy.server.descriptors import client_connections_max
 
 if TYPE_CHECKING:
     import socket
@@ -37,8 +37,6 @@ if TYPE_CHECKING:
 
 # gRPC messages may exceed --max-request-bytes by this. The member then refuses them with etcd's error.
 GRPC_OVERHEAD_BYTES = 512 * 1024
-# File descriptors reserved for logs, peers and snapshots, as in etcd.
-RESERVED_DESCRIPTORS = 150
 BACKLOG = 1024
 # Least memory for requests and for responses, even on the smallest machine.
 HELD_BYTES_MIN = 64 * 1024 * 1024
@@ -269,19 +267,8 @@ def port_limits(config: Config) -> PortLimits:
     """Return the limits of the port."""
     memory = memory_bytes()
     return PortLimits(
-        connections_max=connections_max(),
+        connections_max=client_connections_max(),
         receive_bytes_max=config.max_request_bytes + GRPC_OVERHEAD_BYTES,
         request_bytes_total_max=max(memory // 8, HELD_BYTES_MIN),
         response_bytes_total_max=max(memory // 4, HELD_BYTES_MIN),
     )
-
-
-def descriptors_max() -> int:
-    """Return the number of file descriptors that this process may have."""
-    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return soft if soft != resource.RLIM_INFINITY else (1 << 20) + RESERVED_DESCRIPTORS
-
-
-def connections_max() -> int:
-    """Return the number of connections that the file descriptors allow."""
-    return max(descriptors_max() - RESERVED_DESCRIPTORS, 1)

@@ -37,6 +37,10 @@ if TYPE_CHECKING:
 # A stream is not read while more renewals than this are queued, or more bytes of responses are unsent.
 QUEUED_RENEWALS_MAX: Final = 128
 PENDING_BYTES_MAX: Final = 128 * 1024
+# Renewals of one stream that wait for the leader. With a round trip of 50 ms this allows 2,500 per second.
+RUNNING_RENEWALS_MAX: Final = 128
+# Renewals of one stream, running or finished, from the first one without a response on.
+HELD_REPLIES_MAX: Final = 2048
 
 
 class Lease(Service):
@@ -107,25 +111,36 @@ class Lease(Service):
         self.respond(call, LeaseLeasesResponse(leases=leases), self._member.state.store.revision)
 
 
-class _KeepAliveStream:
-    """One stream of renewals. Responds in the order of the requests; they are queued while one takes time."""
+class _Reply:
+    """The place of one renewal among the responses of its stream. It is empty until the renewal has ended."""
 
-    __slots__ = ("_call", "_half_closed", "_header", "_is_renewing", "_member", "_paused", "_queue")
+    __slots__ = ("data", "error")
+
+    def __init__(self, data: bytes = b"", error: Exception | None = None) -> None:
+        self.data = data
+        self.error = error
+
+
+class _KeepAliveStream:
+    """One stream of renewals. They run concurrently; the responses have the order of the requests."""
 
     def __init__(self, member: MemberView, header: Callable[[int], bytes], call: Call) -> None:
         self._member = member
         self._header = header
         self._call = call
         self._queue: list[int] = []
-        self._is_renewing = False
+        self._replies: list[_Reply] = []
+        self._running = 0
+        self._is_advancing = False
+        self._has_ended = False
         self._half_closed = False
         self._paused = False
 
     def start(self) -> None:
         self._call.on_message = self._on_message
         self._call.on_half_close = self._on_half_close
-        self._call.on_cancel = self._queue.clear
-        self._call.on_writable = self._renew_queued
+        self._call.on_cancel = self._end
+        self._call.on_writable = self._advance
 
     def _on_message(self, data: bytes) -> None:
         call = self._call
@@ -144,21 +159,51 @@ class _KeepAliveStream:
 
     def _on_half_close(self) -> None:
         self._half_closed = True
-        self._renew_queued()
+        self._advance()
 
-    def _renew_queued(self) -> None:
-        # `renew_lease` may call back before it returns. The next renewal then starts here, not in the
-        # callback, so that the stack does not grow with the queue.
-        while self._queue and self._may_renew():
-            self._renew(self._queue.pop(0))
+    def _end(self) -> None:
+        self._has_ended = True
+        self._queue.clear()
+        self._replies.clear()
+
+    def _advance(self) -> None:
+        """Send the responses that are next, and start queued renewals."""
+        # `renew_lease` may call back before it returns. The stack must not grow with the queue then.
+        if self._is_advancing:
+            return
+        self._is_advancing = True
+        try:
+            self._send_replies()
+            while self._queue and self._may_renew():
+                self._renew(self._queue.pop(0))
+                self._send_replies()
+        finally:
+            self._is_advancing = False
+        if self._has_ended:
+            return
         if self._paused and len(self._queue) < QUEUED_RENEWALS_MAX // 2:
             self._paused = False
             self._call.resume_reading()
-        if self._half_closed and not self._queue and not self._is_renewing:
+        if self._half_closed and not self._queue and not self._replies:
             self._call.finish()
 
+    def _send_replies(self) -> None:
+        replies = self._replies
+        while replies and (replies[0].data or replies[0].error is not None):
+            reply = replies.pop(0)
+            if reply.error is None:
+                self._call.send(reply.data)
+            else:
+                self._end()
+                self._call.fail(to_rpc_error(reply.error))
+
     def _may_renew(self) -> bool:
-        return not self._is_renewing and self._call.pending_bytes < PENDING_BYTES_MAX
+        return (
+            self._running < RUNNING_RENEWALS_MAX
+            and len(self._replies) < HELD_REPLIES_MAX
+            and self._call.pending_bytes < PENDING_BYTES_MAX
+            and not self._has_ended
+        )
 
     def _renew(self, lease_id: int) -> None:
         member, call = self._member, self._call
@@ -167,36 +212,34 @@ class _KeepAliveStream:
             try:
                 check_lease(member, call, lease_id)
             except AuthError as error:
-                self._queue.clear()
-                call.fail(to_rpc_error(error))
+                self._replies.append(_Reply(error=error))
+                self._advance()
                 return
         # etcd reads the revision before it renews the lease.
         header = self._header(state.store.revision)
         ttl = member.maybe_renew_lease(lease_id)
         if ttl is None:
             self._renew_later(lease_id, header)
+        elif self._replies:
+            self._replies.append(_Reply(encode_renewal(header, lease_id, ttl)))
         else:
             call.send(encode_renewal(header, lease_id, ttl))
 
     def _renew_later(self, lease_id: int, header: bytes) -> None:
         """Renew a lease that this member cannot renew immediately, usually because it is not the leader."""
-        self._is_renewing = True
-        returned = False
+        reply = _Reply()
+        self._replies.append(reply)
+        self._running += 1
 
         def done(result: Result) -> None:
-            self._is_renewing = False
+            self._running -= 1
             if isinstance(result.error, LeaseNotFound):
-                body = LeaseKeepAliveResponse(ID=lease_id).SerializeToString()
+                reply.data = header + LeaseKeepAliveResponse(ID=lease_id).SerializeToString()
             elif result.error is not None:
-                self._queue.clear()
-                self._call.fail(to_rpc_error(result.error))
-                return
+                reply.error = result.error
             else:
                 assert result.response is not None, f"renewal of lease {lease_id:x} without response"
-                body = result.response.SerializeToString()
-            self._call.send(header + body)
-            if returned:
-                self._renew_queued()
+                reply.data = header + result.response.SerializeToString()
+            self._advance()
 
         self._member.renew_lease(lease_id, done)
-        returned = True

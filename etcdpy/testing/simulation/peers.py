@@ -7,14 +7,12 @@ In production, `peer.transport` and `peer.calls` do this over HTTP. The receivin
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from etcdpy.cluster.version import Version
-from etcdpy.peer.leader_requests import PROMOTE, RENEW, TIME_TO_LIVE, LeaderRequests, parse_hash
+from etcdpy.peer.leader_requests import LeaderRequests, parse_hash, serve_request
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft.messages import Message, MessageType
-from etcdpy.server.errors import NoLeader, Timeout
-from etcdpy.server.proposals import Result
 from etcdpy.server.snapshots import describe
 from etcdpy.v2.extension import V2Extension
 
@@ -22,15 +20,15 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from etcdpy.backend import BackendError
-    from etcdpy.peer.leader_requests import ParseResponse
+    from etcdpy.peer.forwarded_calls import Post
     from etcdpy.server.background.corruption_check import PeerHash
-    from etcdpy.server.proposals import Done
     from etcdpy.testing.simulation.machine import Process
 
     # Receives the status and body of a response.
     Answer = Callable[[int, bytes], None]
 
-RETRY_PAUSE_S = 0.05
+T = TypeVar("T")
+
 # A call without a response fails after this time.
 CALL_TIMEOUT_S = 1.0
 # The longest delay of a request or a response.
@@ -41,7 +39,7 @@ class SimPeers(LeaderRequests):
     """Implements the interfaces `Transport`, `Connections` and `PeerCalls`."""
 
     def __init__(self, process: Process) -> None:
-        super().__init__(process.member)
+        super().__init__(process.member, self)
         self._process = process
         self._world = process.world
         self._id = process.machine.id
@@ -131,40 +129,29 @@ class SimPeers(LeaderRequests):
             clock.later(min(network.delay(), CALL_DELAY_S_MAX), arrive)
         clock.later(CALL_TIMEOUT_S, finish, (0, b""))
 
-    def _send_to_leader(
-        self, path: str, data: bytes, parse: ParseResponse, done: Done, token: str = ""
-    ) -> None:
-        member, clock = self._process.member, self._world.clock
-        deadline = clock.now + member.request_timeout_s
-
-        def ask(leader: Process, answer: Answer) -> None:
-            if path == RENEW:
-                leader.peer_api.renew_lease(data, answer)
-            elif path == TIME_TO_LIVE:
-                leader.peer_api.lease_time_to_live(data, answer)
-            else:
-                leader.peer_api.promote(int(path.removeprefix(PROMOTE)), token, answer)
-
-        def attempt() -> None:
-            leader_id = member.leader_id
-            if clock.now >= deadline or member.is_stopped:
-                done(Result(error=Timeout() if leader_id else NoLeader()))
-            elif not leader_id:
-                pause()
-            else:
-                self._call(leader_id, ask, answered)
+    def post(
+        self,
+        member_id: int,
+        request: Post,
+        parse: Callable[[int, bytes], T | None],
+        timeout_s: float,
+        done: Callable[[T | None], None],
+    ) -> Callable[[], object]:
+        """Call `done` later with the parsed response, or with None. Return a function that cancels this."""
+        waiting = [done]
 
         def answered(status: int, body: bytes) -> None:
-            result = parse(status, body)
-            if result is None:
-                pause()
-            else:
-                done(result)
+            if waiting:
+                waiting.pop()(parse(status, body))
 
-        def pause() -> None:
-            self._process.call_later(RETRY_PAUSE_S, member.run, attempt)
+        self._call(
+            member_id, lambda leader, answer: serve_request(leader.peer_api, request, answer), answered
+        )
+        return waiting.clear
 
-        attempt()
+    def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
+        """Run a callback of the member after a delay."""
+        self._process.call_later(delay_s, self._member.run, callback)
 
     def _request_from_all(
         self, ask: Callable[[Process, Answer], None], done: Callable[[dict[int, tuple[int, bytes]]], None]
