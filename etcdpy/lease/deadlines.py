@@ -3,8 +3,8 @@
 It is a heap whose entries are never moved. Each lease has at most one valid entry: scheduling it again
 invalidates the older one, which is dropped when it reaches the top. So a lease that is renewed a thousand
 times has one entry, and a tick over a hundred thousand leases reads one entry. If many leases are granted and
-revoked, invalid entries with late deadlines accumulate. The heap is rebuilt when they outnumber the valid
-ones, which keeps memory proportional to the number of leases.
+revoked, invalid entries with late deadlines accumulate. When they outnumber the valid ones, a new heap is
+started, and each change moves a few valid entries to it. So memory is proportional to the number of leases.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Final
 
 # Below this size a rebuild costs more than it saves.
 REBUILD_ENTRIES_MIN: Final = 64
+REBUILD_ENTRIES_PER_CHANGE: Final = 4
 
 
 class Deadlines:
@@ -21,6 +22,7 @@ class Deadlines:
 
     def __init__(self) -> None:
         self._heap: list[tuple[float, int, int]] = []
+        self._old_heap: list[tuple[float, int, int]] = []
         self._serial_by_lease: dict[int, int] = {}
         self._next_serial = 0
 
@@ -30,7 +32,7 @@ class Deadlines:
     @property
     def entries(self) -> int:
         """The number of heap entries, including invalid ones."""
-        return len(self._heap)
+        return len(self._heap) + len(self._old_heap)
 
     def schedule(self, lease_id: int, at: float) -> None:
         """Set the deadline of a lease, instead of the one it had."""
@@ -44,24 +46,30 @@ class Deadlines:
         if self._serial_by_lease.pop(lease_id, None) is not None:
             self._maybe_rebuild()
 
-    def pop_due(self, now: float) -> int | None:
-        """Remove and return the lease with the earliest deadline up to `now`, None if none is due."""
-        heap = self._heap
-        while heap and heap[0][0] <= now:
-            _, serial, lease_id = heapq.heappop(heap)
-            if self._serial_by_lease.get(lease_id) == serial:
-                del self._serial_by_lease[lease_id]
-                return lease_id
-        return None
+    def has_due(self, now: float) -> bool:
+        """Return whether the earliest entry, valid or not, has a deadline up to `now`."""
+        heap = self._first_heap()
+        return bool(heap) and heap[0][0] <= now
 
-    def clear(self) -> None:
-        self._heap.clear()
-        self._serial_by_lease.clear()
+    def pop(self) -> int | None:
+        """Remove the earliest entry. Return its lease, or None if the entry is invalid."""
+        _, serial, lease_id = heapq.heappop(self._first_heap())
+        if self._serial_by_lease.get(lease_id) != serial:
+            return None
+        del self._serial_by_lease[lease_id]
+        return lease_id
+
+    def _first_heap(self) -> list[tuple[float, int, int]]:
+        heap, old = self._heap, self._old_heap
+        return old if old and (not heap or old[0] < heap[0]) else heap
 
     def _maybe_rebuild(self) -> None:
-        if len(self._heap) < REBUILD_ENTRIES_MIN + 2 * len(self._serial_by_lease):
+        old, serials = self._old_heap, self._serial_by_lease
+        if not old:
+            if len(self._heap) >= REBUILD_ENTRIES_MIN + 2 * len(serials):
+                self._heap, self._old_heap = old, self._heap
             return
-        serials = self._serial_by_lease
-        self._heap = [entry for entry in self._heap if serials.get(entry[2]) == entry[1]]
-        heapq.heapify(self._heap)
-        assert len(self._heap) == len(serials), f"{len(self._heap)} valid entries for {len(serials)} leases"
+        for _ in range(min(REBUILD_ENTRIES_PER_CHANGE, len(old))):
+            entry = old.pop()  # a heap without its last entry is still a heap
+            if serials.get(entry[2]) == entry[1]:
+                heapq.heappush(self._heap, entry)

@@ -5,16 +5,18 @@ have the same result on every member. Only the *primary*, the lessor of the raft
 `promote` gives one to every lease, `renew` moves it, and `expired` returns the leases whose revocation the
 server should propose. Only an applied revocation removes a lease, never the time alone.
 
-A new lease has no deadline until the next call with a time (`expired` is called at every tick). This can
-lengthen its first TTL, but not shorten it.
+No call visits more than `rows_max` leases. After a promotion, deadlines follow from its time, and `expired`
+adds the leases to its queue in steps. A new lease has no deadline until then either (`expired` is called at
+every tick). This can lengthen its first TTL, but not shorten it.
 
 The backend has `leasepb.Lease` for each lease: id, TTL and the remaining TTL of the last checkpoint. The keys
-of a lease are not stored here: the record of each key has its lease, and the caller attaches them at start.
+of a lease are not stored here: the record of each key has its lease, and the caller passes them to `load`.
 """
 
 from __future__ import annotations
 
 import math
+from itertools import islice
 from struct import Struct
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -31,22 +33,16 @@ from etcdpy.lease.errors import (
     NotPrimary,
 )
 from etcdpy.lease.metrics import LeaseMetrics
+from etcdpy.lease.stalls import Stalls
 from etcdpy.proto.lease_pb2 import Lease as StoredLease
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Iterator
 
 TTL_MAX_S: Final = 9_000_000_000
-# Limits the revocations that one scan adds to the log.
-EXPIRED_PER_SCAN_MAX: Final = 500
-# Limits the queue entries that one scan reads, including those of renewed leases, which are put back.
-ENTRIES_PER_SCAN_MAX: Final = 10_000
-# After an election all clients renew late by the same time. Without this limit all their leases could expire
-# in one second.
-EXPIRIES_PER_SECOND_MAX: Final = 750
-SPREAD_LEASES_MIN: Final = 1000
+# The leases or queue entries that one call visits, unless the caller has another limit.
+ROWS_MAX: Final = 1024
 CHECKPOINT_INTERVAL_S: Final = 300
-CHECKPOINTS_PER_BATCH_MAX: Final = 1000
 # A revocation that is not applied within etcd's request timeout is proposed again.
 REVOKE_RETRY_S: Final = 7.0
 
@@ -65,28 +61,72 @@ class LeaseBackend(Protocol):
     def delete(self, bucket: Bucket, key: bytes, /) -> None:
         """Delete one row."""
 
-    def items(self, bucket: Bucket, /) -> Iterable[tuple[bytes, bytes]]:
-        """Yield all rows of a bucket in key order."""
+    def page(
+        self, bucket: Bucket, start: bytes, end: bytes | None, rows_max: int, /
+    ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
+        """Return the first rows from `start` on, and the start of the next page or None."""
+
+
+class Timing:
+    """What the deadlines of all leases of a lessor depend on. So a change of leader changes no lease.
+
+    Attributes:
+        promotion: the number of the present promotion; 0 unless the lessor is primary.
+        resumed_at: where the TTL of a lease begins that has not been renewed since the promotion.
+    """
+
+    def __init__(self) -> None:
+        self.promotion = 0
+        self.resumed_at = 0.0
+        self.stalls = Stalls()
 
 
 class Lease:
-    """One lease.
+    """One lease. Only the lessor changes it.
 
     Attributes:
         remaining_ttl: from the last checkpoint, 0 if there is none.
-        expires_at: the deadline; `NEVER` unless the lessor is primary.
-        has_expired: whether the primary has decided to revoke the lease, some time after `expires_at`.
+        ends_at: the deadline without the extension for stalls, if `timed_in` is the present promotion.
+        stall_mark: the sum of the stalls when `ends_at` was set.
+        expired_in: the promotion in which the lease has expired.
     """
 
-    __slots__ = ("expires_at", "has_expired", "id", "keys", "remaining_ttl", "ttl")
+    __slots__ = (
+        "_timing",
+        "ends_at",
+        "expired_in",
+        "id",
+        "keys",
+        "remaining_ttl",
+        "stall_mark",
+        "timed_in",
+        "ttl",
+    )
 
-    def __init__(self, lease_id: int, ttl: int, remaining_ttl: int = 0) -> None:
+    def __init__(self, timing: Timing, lease_id: int, ttl: int, remaining_ttl: int = 0) -> None:
+        self._timing = timing
         self.id = lease_id
         self.ttl = ttl
         self.remaining_ttl = remaining_ttl
-        self.expires_at = NEVER
-        self.has_expired = False
+        self.ends_at = NEVER
+        self.stall_mark = 0.0
+        self.timed_in = self.expired_in = -1
         self.keys: set[bytes] = set()
+
+    @property
+    def expires_at(self) -> float:
+        """The deadline; `NEVER` unless the lessor is primary."""
+        timing = self._timing
+        if not timing.promotion:
+            return NEVER
+        if self.timed_in == timing.promotion:
+            return self.ends_at + timing.stalls.extension_s(self.stall_mark, self.ttl)
+        return timing.resumed_at + self.next_ttl + timing.stalls.extension_s(0.0, self.ttl)
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether the primary has decided to revoke the lease, some time after `expires_at`."""
+        return self.expired_in == self._timing.promotion
 
     @property
     def next_ttl(self) -> int:
@@ -103,6 +143,8 @@ class Lessor:
     Attributes:
         is_primary: whether the lessor has deadlines: true between `promote` and `demote`.
         lease_by_key: the lease id of each attached key. Only the lessor changes it.
+        is_loading: whether stored leases or keys are missing. No entry may be applied until they are read.
+        visited: counts the leases, keys and queue entries that loops have visited, for the simulator.
     """
 
     def __init__(
@@ -113,7 +155,10 @@ class Lessor:
         retry_s: float = REVOKE_RETRY_S,
         checkpoint_interval_s: int = CHECKPOINT_INTERVAL_S,
         metrics: LeaseMetrics | None = None,
+        rows_max: int = ROWS_MAX,
     ) -> None:
+        self._rows_max = rows_max
+        self.visited = 0
         self.metrics = LeaseMetrics() if metrics is None else metrics
         self._backend = backend
         self._ttl_min_s = ttl_min_s
@@ -122,11 +167,50 @@ class Lessor:
         self._leases: dict[int, Lease] = {}
         self.lease_by_key: dict[bytes, int] = {}
         self.is_primary = False
-        self._new_leases: dict[int, Lease] = {}
+        self._timing = Timing()
+        self._promotions = 0
+        self._unqueued: list[Lease] = []
         self._deadlines = Deadlines()
         self._checkpoints = Deadlines()
         self._revoke_waiters: dict[int, list[Callable[[], None]]] = {}
-        self._restore()
+        self.is_loading = False
+        self._loading: Iterator[None] = iter(())
+        self._load_waiters: list[Callable[[], None]] = []
+
+    # Loading.
+
+    def load(self, attachments: Iterable[tuple[int, bytes]], replaced: Lessor | None = None) -> None:
+        """Prepare to read the stored leases, and to attach keys to them. `load_some` does the work.
+
+        Args:
+            replaced: the lessor of the state before a snapshot. Its callbacks wait for this one now.
+        """
+        self.is_loading = True
+        self._loading = self._read_stored(attachments)
+        if replaced is not None:
+            self._load_waiters, replaced._load_waiters = replaced._load_waiters, []
+
+    def load_some(self) -> bool:
+        """Read some leases or keys. Return whether there may be more.
+
+        Raises:
+            LeaseError: a stored lease is malformed, or that of a key is missing.
+        """
+        rows = len(list(islice(self._loading, self._rows_max)))
+        self.visited += rows
+        if rows < self._rows_max:
+            self.is_loading = False
+            waiters, self._load_waiters = self._load_waiters, []
+            for done in waiters:
+                done()
+        return self.is_loading
+
+    def when_loaded(self, done: Callable[[], None]) -> None:
+        """Call `done` when all stored leases and their keys have been read."""
+        if self.is_loading:
+            self._load_waiters.append(done)
+        else:
+            done()
 
     # Reads.
 
@@ -139,6 +223,7 @@ class Lessor:
 
     def keys(self, lease_id: int) -> list[bytes]:
         """Return the keys of a lease in order."""
+        self.visited += self.count_keys(lease_id)
         return sorted(self._get(lease_id).keys)
 
     def count_keys(self, lease_id: int) -> int:
@@ -146,14 +231,14 @@ class Lessor:
         return len(self._get(lease_id).keys)
 
     def leases(self) -> list[Lease]:
-        """Return all leases, the one with the earliest deadline first."""
-        return sorted(self._leases.values(), key=lambda lease: (lease.expires_at, lease.id))
+        """Return all leases in any order. This only copies references."""
+        return list(self._leases.values())
 
     def time_to_live(self, lease_id: int, now: float) -> int:
         """Return the remaining whole seconds, zero or less if the lease has expired. Primary only."""
         lease = self._get(lease_id)
         self._check_primary()
-        self._start_new_leases(now)
+        self._start_if_new(lease, now)
         return int(lease.expires_at - now)
 
     # Changes by applied log entries.
@@ -166,25 +251,26 @@ class Lessor:
             raise LeaseTTLTooLarge(f"TTL {ttl} s is above {TTL_MAX_S} s")
         if lease_id in self._leases:
             raise LeaseExists(f"lease {lease_id:x} exists")
-        lease = Lease(lease_id, max(ttl, self._ttl_min_s))
+        lease = Lease(self._timing, lease_id, max(ttl, self._ttl_min_s))
         self._leases[lease_id] = lease
         self.metrics.granted += 1
         self.metrics.ttls_s.observe(lease.ttl)
         self._persist(lease)
         if self.is_primary:
-            self._new_leases[lease_id] = lease
+            lease.timed_in = self._timing.promotion
+            self._unqueued.append(lease)
         return lease
 
     def revoke(self, lease_id: int) -> list[bytes]:
         """Remove a lease and return its keys in order. The caller has to delete them."""
         lease = self._get(lease_id)
         keys = sorted(lease.keys)
+        self.visited += len(keys)
         for key in keys:
             del self.lease_by_key[key]
         del self._leases[lease_id]
         self.metrics.revoked += 1
         self._backend.delete(Bucket.LEASE, _LEASE_KEY.pack(lease_id))
-        self._new_leases.pop(lease_id, None)
         self._deadlines.forget(lease_id)
         self._checkpoints.forget(lease_id)
         self._call_waiters(lease_id)
@@ -221,6 +307,11 @@ class Lessor:
         lease = self._leases.get(lease_id)
         if lease is None:
             return
+        timing = self._timing
+        if self.is_primary and lease.timed_in != timing.promotion:
+            # The deadline must not follow the checkpoint.
+            lease.timed_in, lease.stall_mark = timing.promotion, 0.0
+            lease.ends_at = timing.resumed_at + lease.next_ttl
         lease.remaining_ttl = remaining
         if persist:
             self._persist(lease)
@@ -229,22 +320,19 @@ class Lessor:
 
     def promote(self, now: float, extend_s: float) -> None:
         """Become primary: set the deadline of each lease to `next_ttl` plus `extend_s` from now."""
+        assert not self.is_loading, "promoted before the leases are loaded"
         self.is_primary = True
         self._clear_deadlines()
-        for lease in self._leases.values():
-            lease.expires_at = now + lease.next_ttl + extend_s
-            lease.has_expired = False
-        self._spread()
-        for lease in self._leases.values():
-            self._deadlines.schedule(lease.id, lease.expires_at)
-            self._schedule_checkpoint(lease, now)
+        self._promotions += 1
+        timing = self._timing
+        timing.promotion, timing.resumed_at = self._promotions, now + extend_s
+        self._unqueued = self.leases()
 
     def demote(self) -> None:
         """Become secondary: remove all deadlines and call the callbacks that wait for revocations."""
         self.is_primary = False
+        self._timing.promotion = 0
         self._clear_deadlines()
-        for lease in self._leases.values():
-            lease.expires_at = NEVER
         for lease_id in list(self._revoke_waiters):
             self._call_waiters(lease_id)
 
@@ -256,46 +344,69 @@ class Lessor:
         """
         self._check_primary()
         lease = self._get(lease_id)
-        self._start_new_leases(now)
         if lease.has_expired:
             raise LeaseExpired(f"lease {lease_id:x} expired {now - lease.expires_at:.3f} s ago")
         lease.remaining_ttl = 0
-        lease.expires_at = now + lease.ttl
+        self._start_ttl(lease, now)
         self.metrics.renewed += 1
         return lease.ttl
 
-    def expired(self, now: float, limit: int = EXPIRED_PER_SCAN_MAX, *, grace_s: float = 0.0) -> list[int]:
-        """Return the leases to revoke, earliest deadline first. Each is returned again after the retry time.
+    @property
+    def stalls(self) -> Stalls:
+        """The stalls since the promotion, which extend the deadlines. The caller reports them."""
+        return self._timing.stalls
+
+    def expired(self, now: float, limit: int = ROWS_MAX, *, grace_s: float = 0.0) -> list[int]:
+        """Return some leases to revoke, earliest deadline first. Each is returned again after the retry time.
 
         From then on their renewals are refused. Leases that expired less than `grace_s` ago are left out,
         because their renewals may have been received but not read.
         """
-        self._start_new_leases(now)
-        due = now - grace_s
+        self._queue_some(now)
+        due, deadlines = now - grace_s, self._deadlines
         found: list[int] = []
-        for _ in range(ENTRIES_PER_SCAN_MAX):
-            lease_id = self._deadlines.pop_due(due) if len(found) < limit else None
-            if lease_id is None:
+        for _ in range(self._rows_max):
+            if len(found) >= limit or not deadlines.has_due(due):
                 break
+            self.visited += 1
+            lease_id = deadlines.pop()
+            if lease_id is None:
+                continue
             lease = self._leases[lease_id]
-            if lease.expires_at > due:
-                # Renewed since it was scheduled. A renewal does not update the queue.
-                self._deadlines.schedule(lease_id, lease.expires_at)
+            expires_at = lease.expires_at
+            if expires_at > due and not lease.has_expired:
+                # Renewed or extended since it was scheduled. That does not update the queue.
+                deadlines.schedule(lease_id, expires_at)
             else:
-                lease.has_expired = True
+                lease.expired_in = self._timing.promotion
                 found.append(lease_id)
         for lease_id in found:
-            self._deadlines.schedule(lease_id, now + self._retry_s)
+            deadlines.schedule(lease_id, now + self._retry_s)
         return found
 
-    def checkpoints_due(self, now: float, limit: int = CHECKPOINTS_PER_BATCH_MAX) -> list[tuple[int, int]]:
-        """Return lease id and remaining seconds of each lease whose checkpoint is due."""
-        self._start_new_leases(now)
+    @property
+    def unqueued(self) -> int:
+        """The number of leases that further calls of `expired` have to add to the queue."""
+        return len(self._unqueued)
+
+    def may_have_expired(self, before: float) -> bool:
+        """Return whether the queue has further entries with a deadline up to this time."""
+        return self._deadlines.has_due(before)
+
+    def has_checkpoints_due(self, now: float) -> bool:
+        """Return whether `checkpoints_due` has leases to visit."""
+        return self._checkpoints.has_due(now)
+
+    def checkpoints_due(self, now: float) -> list[tuple[int, int]]:
+        """Return lease id and remaining seconds of some leases whose checkpoint is due."""
         due: list[tuple[int, int]] = []
-        while len(due) < limit:
-            lease_id = self._checkpoints.pop_due(now)
-            if lease_id is None:
+        for _ in range(self._rows_max):
+            if not self._checkpoints.has_due(now):
                 break
+            self.visited += 1
+            lease_id = self._checkpoints.pop()
+            if lease_id is None:
+                continue
             lease = self._leases[lease_id]
             remaining = math.ceil(lease.expires_at - now)
             if 0 < remaining < lease.ttl:
@@ -326,47 +437,58 @@ class Lessor:
         for done in self._revoke_waiters.pop(lease_id, ()):
             done()
 
-    def _start_new_leases(self, now: float) -> None:
-        """Set the deadlines of the leases granted since the last call."""
-        if not self._new_leases:
-            return
-        assert self.is_primary, f"{len(self._new_leases)} new leases on a demoted lessor"
-        for lease in self._new_leases.values():
-            lease.expires_at = now + lease.ttl
-            self._deadlines.schedule(lease.id, lease.expires_at)
-            self._schedule_checkpoint(lease, now)
-        self._new_leases.clear()
+    def _queue_some(self, now: float) -> None:
+        """Add leases to the queues: the new ones first, then those from before the promotion."""
+        for _ in range(min(self._rows_max, len(self._unqueued))):
+            self.visited += 1
+            lease = self._unqueued.pop()
+            if self._leases.get(lease.id) is lease:
+                self._start_if_new(lease, now)
+                self._deadlines.schedule(lease.id, lease.expires_at)
+                self._schedule_checkpoint(lease, now)
+
+    def _start_if_new(self, lease: Lease, now: float) -> None:
+        if lease.timed_in == self._timing.promotion and lease.ends_at == NEVER:
+            self._start_ttl(lease, now)
+
+    def _start_ttl(self, lease: Lease, now: float) -> None:
+        timing = self._timing
+        lease.timed_in = timing.promotion
+        lease.ends_at = now + lease.ttl
+        lease.stall_mark = timing.stalls.mark(now)
 
     def _schedule_checkpoint(self, lease: Lease, now: float) -> None:
         # Also if the lease expires before that, because a renewal does not schedule a checkpoint.
         if lease.ttl > self._checkpoint_interval_s:
             self._checkpoints.schedule(lease.id, now + self._checkpoint_interval_s)
 
-    def _spread(self) -> None:
-        """Delay deadlines so that at most EXPIRIES_PER_SECOND_MAX leases expire in any second."""
-        if len(self._leases) < SPREAD_LEASES_MIN:
-            return
-        ordered = self.leases()
-        for position in range(EXPIRIES_PER_SECOND_MAX, len(ordered)):
-            earliest = ordered[position - EXPIRIES_PER_SECOND_MAX].expires_at + 1.0
-            if ordered[position].expires_at < earliest:
-                ordered[position].expires_at = earliest
-
     def _clear_deadlines(self) -> None:
-        self._new_leases.clear()
-        self._deadlines.clear()
-        self._checkpoints.clear()
+        self._unqueued = []
+        self._deadlines, self._checkpoints = Deadlines(), Deadlines()
+        self._timing.stalls = Stalls()
 
     def _persist(self, lease: Lease) -> None:
         stored = StoredLease(ID=lease.id, TTL=lease.ttl, RemainingTTL=lease.remaining_ttl)
         self._backend.put(Bucket.LEASE, _LEASE_KEY.pack(lease.id), stored.SerializeToString())
 
-    def _restore(self) -> None:
-        for key, value in self._backend.items(Bucket.LEASE):
-            try:
-                stored = StoredLease.FromString(value)
-            except DecodeError as error:
-                raise LeaseError(f"stored lease {key.hex()} cannot be read: {error}") from error
-            if stored.ID == NO_LEASE or _LEASE_KEY.pack(stored.ID) != key:
-                raise LeaseError(f"stored lease {key.hex()} has the id {stored.ID:x}")
-            self._leases[stored.ID] = Lease(stored.ID, max(stored.TTL, self._ttl_min_s), stored.RemainingTTL)
+    def _read_stored(self, attachments: Iterable[tuple[int, bytes]]) -> Iterator[None]:
+        """Yield after each lease and each key."""
+        start: bytes | None = b""
+        while start is not None:
+            rows, start = self._backend.page(Bucket.LEASE, start, None, self._rows_max)
+            for key, value in rows:
+                self._restore(key, value)
+                yield None
+        for lease_id, key in attachments:
+            self.attach(lease_id, key)
+            yield None
+
+    def _restore(self, key: bytes, value: bytes) -> None:
+        try:
+            stored = StoredLease.FromString(value)
+        except DecodeError as error:
+            raise LeaseError(f"stored lease {key.hex()} cannot be read: {error}") from error
+        if stored.ID == NO_LEASE or _LEASE_KEY.pack(stored.ID) != key:
+            raise LeaseError(f"stored lease {key.hex()} has the id {stored.ID:x}")
+        ttl = max(stored.TTL, self._ttl_min_s)
+        self._leases[stored.ID] = Lease(self._timing, stored.ID, ttl, stored.RemainingTTL)

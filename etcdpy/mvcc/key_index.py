@@ -215,7 +215,10 @@ def attachment_bounds(lease: int) -> tuple[bytes, bytes | None]:
     return start, None if following >> 64 else following.to_bytes(len(start), "big")
 
 
-def attachments(backend: Backend) -> Iterator[tuple[int, bytes]]:
-    """Yield all (lease, key) pairs."""
-    for row, _ in backend.items(_ATTACHMENTS):
-        yield _LEASE.unpack_from(row)[0], row[8:]
+def attachments(backend: Backend, rows_max: int) -> Iterator[tuple[int, bytes]]:
+    """Yield all (lease, key) pairs. Other work may come between."""
+    start: bytes | None = b""
+    while start is not None:
+        rows, start = backend.page(_ATTACHMENTS, start, None, rows_max)
+        for row, _ in rows:
+            yield _LEASE.unpack_from(row)[0], row[8:]

@@ -331,7 +331,7 @@ class Store:
 
     def attached_leases(self) -> Iterator[tuple[int, bytes]]:
         """Yield all (lease, key) pairs of live keys."""
-        return attachments(self.backend)
+        return attachments(self.backend, self.rows_max)
 
     # Compaction and hashes.
 

@@ -70,8 +70,14 @@ class CommittedEntries:
         self._waiting.clear()
         self._awaits_flush = False
         self._covered_index = index
+        if self._member.state.lessor.is_loading:
+            self._job.wake()
 
     def _step(self) -> bool:
+        lessor = self._member.state.lessor
+        if lessor.is_loading:  # after a snapshot
+            lessor.load_some()
+            return True
         self.rows_left = self._member.scheduler.rows_max
         has_more = self._apply_some()
         self._member.report_applied()
@@ -81,7 +87,7 @@ class CommittedEntries:
         """Apply entries until the rows are used up. Return whether that could continue at once."""
         member, waiting = self._member, self._waiting
         # Raft has already taken the configuration from a received snapshot, which contains these entries.
-        if self._awaits_flush or member.node.has_unsaved_snapshot:
+        if self._awaits_flush or member.node.has_unsaved_snapshot or member.state.lessor.is_loading:
             return False
         started_at, first_index = member.clock(), member.applied_index
         try:

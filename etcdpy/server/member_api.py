@@ -17,6 +17,7 @@ from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.background.defragmentation import defragment
 from etcdpy.server.downgrade import Downgrades
 from etcdpy.server.errors import BadLeaderTransferee, NotLeader
+from etcdpy.server.lease_lists import Listings, list_keys
 from etcdpy.server.proposals import Result
 from etcdpy.server.renewal_batches import MUST_WAIT, NOT_FOUND
 from etcdpy.server.report.status import StatusReport
@@ -75,6 +76,7 @@ class MemberApi:
         self._snapshots = snapshots
         self._hashing = hashing
         self.work = member.scheduler
+        self._listings = Listings(member.scheduler)
         self.config = member.config
         self.cluster_id = member.cluster_id
         self.member_id = member.member_id
@@ -270,10 +272,14 @@ class MemberApi:
         def look_up(error: Exception | None) -> None:
             if error is not None:
                 done(Result(error=error))
-            elif request.keys and member.state.applier.is_busy:
+            else:
+                self.at_leader(answer, forward, done)
+
+        def answer() -> None:
+            if request.keys and member.state.applier.is_busy:
                 member.when_caught_up(look_up)  # an unfinished entry may have detached some of the keys
             else:
-                self.at_leader(lambda: self._lease_time_to_live(request, done), forward, done)
+                self._lease_time_to_live(request, done)
 
         if member.is_leader:
             member.when_caught_up(look_up)  # the grant may be among the entries that are not applied
@@ -290,13 +296,14 @@ class MemberApi:
             return
         remaining = lessor.time_to_live(lease.id, member.clock())
         response = pb.LeaseTimeToLiveResponse(ID=lease.id, TTL=remaining, grantedTTL=lease.ttl)
-        if request.keys:
-            response.keys.extend(lessor.keys(lease.id))
-        done(Result(response, revision=revision))
+        if not request.keys:
+            done(Result(response, revision=revision))
+            return
 
-    def lease_ids(self) -> list[int]:
-        """Return the ids of all leases, sorted by remaining time."""
-        return [lease.id for lease in self._member.state.lessor.leases()]
+        def listed(error: Exception | None) -> None:
+            done(Result(response, revision=revision) if error is None else Result(error=error))
+
+        self._listings.run(list_keys(lease, self.work.rows_max, response.keys.extend), listed)
 
     # Maintenance of this member.
 

@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
 from etcdpy.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 class FakeBackend:
@@ -26,9 +21,10 @@ class FakeBackend:
         assert bucket is Bucket.LEASE
         del self.stored[key]
 
-    def items(self, bucket: Bucket, /) -> Iterator[tuple[bytes, bytes]]:
+    def page(self, bucket, start, end, rows_max, /):
         assert bucket is Bucket.LEASE
-        return iter(sorted(self.stored.items()))
+        rows = sorted(row for row in self.stored.items() if row[0] >= start)
+        return rows[:rows_max], rows[rows_max][0] if len(rows) > rows_max else None
 
 
 @pytest.fixture

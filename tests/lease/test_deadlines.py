@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.lease.deadlines import REBUILD_ENTRIES_MIN, Deadlines
+from etcdpy.lease.deadlines import REBUILD_ENTRIES_MIN, REBUILD_ENTRIES_PER_CHANGE, Deadlines
 from tests.support.groups import examples
 
 ids = st.integers(1, 6)
@@ -14,6 +14,13 @@ steps = st.one_of(
     st.tuples(st.just("forget"), ids, st.just(0)),
     st.tuples(st.just("pop"), ids, st.integers(0, 20)),
 )
+
+
+def pop_due(deadlines, now):
+    while deadlines.has_due(now):
+        if (lease_id := deadlines.pop()) is not None:
+            return lease_id
+    return None
 
 
 @settings(derandomize=True, deadline=None, max_examples=examples(200))
@@ -31,7 +38,7 @@ def test_queue_gives_the_same_results_as_a_dictionary(history: list[tuple[str, i
         else:
             due = min((when, lease) for lease, when in model.items()) if model else None
             expected = due[1] if due is not None and due[0][0] <= at else None
-            assert deadlines.pop_due(at) == expected
+            assert pop_due(deadlines, at) == expected
             model.pop(expected or 0, None)
         assert len(deadlines) == len(model)
 
@@ -43,14 +50,19 @@ def test_number_of_invalid_entries_is_limited() -> None:
         deadlines.schedule(lease_id, 1e9)
         deadlines.forget(lease_id)
         deadlines.schedule(1, 1e9)
-    assert deadlines.entries <= REBUILD_ENTRIES_MIN + 2
-    assert deadlines.pop_due(1e9) == 1
-    assert deadlines.pop_due(1e9) is None
+    assert deadlines.entries <= 2 * REBUILD_ENTRIES_MIN
+    assert pop_due(deadlines, 1e9) == 1
+    assert pop_due(deadlines, 1e9) is None
 
 
-def test_clear_removes_all_deadlines() -> None:
+def test_rebuild_is_spread_over_many_changes_and_keeps_the_order() -> None:
     deadlines = Deadlines()
-    deadlines.schedule(1, 0.0)
-    deadlines.clear()
-    assert deadlines.pop_due(1.0) is None
-    assert len(deadlines) == deadlines.entries == 0
+    for lease_id in range(3000):
+        deadlines.schedule(lease_id, lease_id * 7 % 3000)
+    for lease_id in range(1700):
+        before = deadlines.entries
+        deadlines.forget(lease_id)
+        assert before - deadlines.entries <= REBUILD_ENTRIES_PER_CHANGE
+    assert deadlines.entries < 3000
+    found = list(iter(lambda: pop_due(deadlines, 3000), None))
+    assert found == sorted(range(1700, 3000), key=lambda lease_id: lease_id * 7 % 3000)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import Any
 
 import pytest
@@ -150,7 +151,7 @@ def test_expired_lease_is_returned_again_until_it_is_revoked(primary: Lessor) ->
 def test_scan_is_limited_and_starts_with_the_earliest_deadline(primary: Lessor) -> None:
     for lease_id in range(1, 601):
         grant(primary, lease_id, 10, now=lease_id / 1000)
-    assert primary.expired(11.0) == list(range(1, 501))
+    assert primary.expired(11.0, 500) == list(range(1, 501))
     assert primary.expired(11.0) == list(range(501, 601))
     assert primary.expired(20.0, limit=3) == [1, 2, 3]
 
@@ -176,24 +177,45 @@ def test_promotion_restarts_all_ttls(primary: Lessor) -> None:
     assert primary.expired(1031.5) == [1, 2]
 
 
-@pytest.mark.parametrize(("count", "spread"), [(999, False), (1000, True), (4000, True)])
-def test_promotion_spreads_the_deadlines_of_many_leases(lessor: Lessor, count: int, spread: bool) -> None:
-    for lease_id in range(1, count + 1):
+def test_after_a_promotion_many_leases_expire_on_time_in_short_steps(backend: Any) -> None:
+    lessor = Lessor(backend, TTL_MIN_S, rows_max=100)
+    for lease_id in range(1, 4001):
         lessor.grant(lease_id, 10)
-    lessor.promote(0.0, 0.0)
-    expiries = sorted(lease.expires_at for lease in lessor.leases())
-    assert expiries[0] == 10.0
-    if not spread:
-        assert expiries[-1] == 10.0
-        return
-    assert expiries[-1] == 10.0 + (count - 1) // 750
-    assert all(later - earlier >= 1.0 for earlier, later in zip(expiries, expiries[750:], strict=False))
+    lessor.promote(0.0, 1.0)
+    assert {lease.expires_at for lease in lessor.leases()} == {11.0}
+    lessor.renew(1, 5.0)
+    found = []
+    while lessor.unqueued or lessor.may_have_expired(11.0):
+        lessor.visited = 0
+        found += lessor.expired(11.0)
+        assert lessor.visited <= 200
+    assert sorted(found) == list(range(2, 4001))
 
 
-def test_leases_are_listed_by_deadline(primary: Lessor) -> None:
-    for lease_id, ttl in ((1, 50), (2, 10), (3, 30)):
-        grant(primary, lease_id, ttl, now=0.0)
-    assert [lease.id for lease in primary.leases()] == [2, 3, 1]
+def stall(lessor: Lessor, start: float, seconds: float) -> None:
+    lessor.stalls.check(start - 0.1, start)
+    lessor.stalls.check(start + seconds, inf)
+
+
+def test_stall_extends_the_leases_from_before_its_end(primary: Lessor) -> None:
+    grant(primary, 1, 10, now=0.0)
+    grant(primary, 2, 10, now=0.0)
+    primary.stalls.check(0.9, 1.0)
+    primary.renew(2, 31.0)  # read before the check that measures the stall
+    primary.stalls.check(31.0, inf)
+    assert [primary.lookup(lease_id).expires_at for lease_id in (1, 2)] == [40.0, 41.0]
+    assert primary.expired(39.9) == []
+    assert primary.expired(40.0) == [1]
+    stall(primary, 40.0, 60.0)
+    assert primary.expired(100.0) == [1]
+
+
+@pytest.mark.parametrize("ttl", [2, 5, 60])
+def test_under_constant_overload_a_lease_ends_within_twice_its_ttl(primary: Lessor, ttl: int) -> None:
+    grant(primary, 1, ttl, now=0.0)
+    for number in range(400):
+        stall(primary, number * 0.5, 0.49)
+    assert 1.5 * ttl <= primary.lookup(1).expires_at <= 2 * ttl - 1
 
 
 def test_checkpoints_of_long_leases(primary: Lessor) -> None:
@@ -225,7 +247,7 @@ def test_checkpoints_continue_while_the_lease_is_renewed(primary: Lessor) -> Non
 def test_checkpoint_batches_are_limited(primary: Lessor) -> None:
     for lease_id in range(1, 1502):
         grant(primary, lease_id, 1000, now=0.0)
-    assert [len(primary.checkpoints_due(301.0)) for _ in range(3)] == [1000, 501, 0]
+    assert [len(primary.checkpoints_due(301.0)) for _ in range(3)] == [1024, 477, 0]
 
 
 def test_leases_survive_a_restart(lessor: Lessor, backend: Any) -> None:
@@ -235,9 +257,11 @@ def test_leases_survive_a_restart(lessor: Lessor, backend: Any) -> None:
     lessor.attach(1, b"k")
     lessor.checkpoint(2**62, 400)
     lessor.checkpoint(1, 5, persist=False)
-    again = Lessor(backend, TTL_MIN_S)
+    again = Lessor(backend, TTL_MIN_S, rows_max=2)
+    again.load([(-5, b"a"), (-5, b"b")])
+    assert [again.load_some() for _ in range(3)] == [True, True, False]
     kept = sorted((lease.id, lease.ttl, lease.remaining_ttl, len(lease.keys)) for lease in again.leases())
-    assert kept == [(-5, 70, 0, 0), (1, 10, 0, 0), (2**62, 600, 400, 0)]
+    assert kept == [(-5, 70, 0, 2), (1, 10, 0, 0), (2**62, 600, 400, 0)]
     key = (1).to_bytes(8, "big")
     assert StoredLease.FromString(backend.stored[key]) == StoredLease(ID=1, TTL=10)
 
@@ -248,8 +272,10 @@ def test_leases_survive_a_restart(lessor: Lessor, backend: Any) -> None:
 )
 def test_malformed_stored_lease_is_refused(backend: Any, key: bytes, value: bytes) -> None:
     backend.stored[key] = value
+    lessor = Lessor(backend, TTL_MIN_S)
+    lessor.load([])
     with pytest.raises(LeaseError, match=key.hex()):
-        Lessor(backend, TTL_MIN_S)
+        lessor.load_some()
 
 
 def test_revocation_callback_is_called_once(primary: Lessor) -> None:

@@ -160,9 +160,8 @@ class LessorMachine(RuleBasedStateMachine):
             self.lessor.checkpoint(lease_id, lease.remaining)
         self.lessor = Lessor(self.backend, TTL_MIN_S, retry_s=RETRY_S)
         self.stop_time()
-        for lease_id, lease in self.model.items():
-            for key in lease.keys:
-                self.lessor.attach(lease_id, key)
+        self.lessor.load((lease_id, key) for lease_id, lease in self.model.items() for key in lease.keys)
+        assert not self.lessor.load_some()
 
     def stop_time(self) -> None:
         self.primary = False
@@ -178,7 +177,6 @@ class LessorMachine(RuleBasedStateMachine):
             model = self.model[lease.id]
             assert (lease.ttl, lease.remaining_ttl, lease.keys) == (model.ttl, model.remaining, model.keys)
             assert lease.expires_at == model.expires_at
-        assert [lease.expires_at for lease in listed] == sorted(lease.expires_at for lease in listed)
         for key in (b"a", b"b", b"c"):
             owners = [lease_id for lease_id, lease in self.model.items() if key in lease.keys]
             assert [self.lessor.lease_by_key.get(key, 0)] == (owners or [0])

@@ -220,12 +220,21 @@ class FakeSnapshot:
         self.is_closed = True
 
 
+_CALLBACKS: list[Callable[[], None]] = []
+
+
 def call_soon(callback: Callable[[], None]) -> None:
     """Call in the next iteration of the event loop, or immediately if no loop is running."""
     try:
         asyncio.get_running_loop().call_soon(callback)
     except RuntimeError:
-        callback()
+        _CALLBACKS.append(callback)
+        if len(_CALLBACKS) == 1:  # otherwise a callback is running, which must not be entered again
+            try:
+                for waiting in _CALLBACKS:
+                    waiting()
+            finally:
+                _CALLBACKS.clear()
 
 
 @dataclass(eq=False)
@@ -386,9 +395,6 @@ class FakeMember:
             response.TTL, response.grantedTTL = lease.ttl - 1, lease.ttl
             response.keys.extend(self.state.lessor.keys(request.ID) if request.keys else ())
         self._respond(request, response, done)
-
-    def lease_ids(self) -> list[int]:
-        return [lease.id for lease in self.state.lessor.leases()]
 
     def status(self) -> bytes:
         status = pb.StatusResponse(version="3.6.5", leader=self.leader_id, raftTerm=self.raft_term)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
 from etcdpy.lease import Lessor
+from etcdpy.lease.stalls import Stalls
 from etcdpy.mvcc import Store
 from etcdpy.mvcc.watch import WatchHub
 from etcdpy.raft import election, leader
@@ -218,6 +219,7 @@ def forward_revocations() -> Any:
     stack.enter_context(
         patch.object(Lessor, "expired", lambda self, now, limit, grace_s: expired(self, now, limit))
     )
+    stack.enter_context(patch.object(Stalls, "extension_s", lambda self, mark, ttl: 0.0))
     return stack
 
 

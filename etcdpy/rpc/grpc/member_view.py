@@ -199,9 +199,6 @@ class MemberView(RoutedMember, Protocol):
         TTL -1 for an unknown lease.
         """
 
-    def lease_ids(self) -> list[int]:
-        """Return the ids of all leases known to this member, sorted by remaining time."""
-
     def status(self) -> bytes:
         """Return a serialized StatusResponse without header."""
 

@@ -16,7 +16,6 @@ from etcdpy.proto.rpc_pb2 import (
     LeaseKeepAliveResponse,
     LeaseLeasesResponse,
     LeaseRevokeRequest,
-    LeaseStatus,
     LeaseTimeToLiveRequest,
 )
 from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error
@@ -25,7 +24,8 @@ from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.response_encoding import encode_renewal
 from etcdpy.rpc.grpc.router import Kind, Method
 from etcdpy.rpc.services.base import Service
-from etcdpy.server.errors import NoSpace
+from etcdpy.server.errors import NoSpace, Stopped
+from etcdpy.server.lease_lists import Listings, list_leases
 from etcdpy.server.proposals import Result
 
 if TYPE_CHECKING:
@@ -48,6 +48,7 @@ class Lease(Service):
 
     def __init__(self, member: MemberView) -> None:
         super().__init__(member)  # written out: see docs/performance.md, "Compiled"
+        self._listings = Listings(member.work)
 
     def methods(self) -> list[Method]:
         """Return the methods of this service for the router."""
@@ -91,6 +92,8 @@ class Lease(Service):
         if member.state.auth.is_enabled:
             user_info(member, call)
             if request.keys:
+                if self._awaits_leases(call, data, self.time_to_live):
+                    return
                 check_lease_keys(member, call, [request.ID])
                 done = partial(self._send_keys, call, member.state.auth.revision)
         member.lease_time_to_live(request, done)
@@ -104,11 +107,48 @@ class Lease(Service):
 
     def leases(self, call: Call, data: bytes) -> None:
         """Respond with the ids of all leases that this member has applied."""
-        lease_ids = self._member.lease_ids()
-        if self._member.state.auth.is_enabled:
-            check_lease_keys(self._member, call, lease_ids)
-        leases = [LeaseStatus(ID=lease_id) for lease_id in lease_ids]
-        self.respond(call, LeaseLeasesResponse(leases=leases), self._member.state.store.revision)
+        member = self._member
+        if self._awaits_leases(call, data, self.leases):
+            return
+        if member.state.auth.is_enabled:
+            check_lease_keys(member, call, [])
+        response, revision = LeaseLeasesResponse(), member.state.store.revision
+        lessor = member.state.lessor
+        pieces: list[bytes] = []
+
+        def add(lease_ids: list[int]) -> None:
+            if member.state.lessor is not lessor:
+                raise Stopped  # a snapshot has replaced the keys on which the permissions depend
+            if member.state.auth.is_enabled:
+                check_lease_keys(member, call, lease_ids)
+            for lease_id in lease_ids:
+                response.leases.add(ID=lease_id)
+            pieces.append(response.SerializeToString())
+            response.Clear()
+
+        def listed(error: Exception | None) -> None:
+            if error is None:
+                call.reply(self.header(revision) + b"".join(pieces))
+            else:
+                call.fail(to_rpc_error(error))
+
+        self._listings.run(list_leases(lessor.leases(), member.work.rows_max, add), listed)
+
+    def _awaits_leases(self, call: Call, data: bytes, method: Callable[[Call, bytes], None]) -> bool:
+        """Return whether the leases of a snapshot are being loaded. `method` is called again after that."""
+        lessor = self._member.state.lessor
+        if not lessor.is_loading:
+            return False
+
+        def repeat() -> None:
+            try:
+                if not call.closed:
+                    method(call, data)
+            except FAULTS as error:
+                call.fail(to_rpc_error(error))
+
+        lessor.when_loaded(partial(self._member.work.add, repeat))
+        return True
 
 
 class _Reply:
@@ -132,6 +172,7 @@ class _KeepAliveStream:
         self._replies: list[_Reply] = []
         self._running = 0
         self._is_advancing = False
+        self._is_awaiting_keys = False
         self._has_ended = False
         self._half_closed = False
         self._paused = False
@@ -203,7 +244,22 @@ class _KeepAliveStream:
             and len(self._replies) < HELD_REPLIES_MAX
             and self._call.pending_bytes < PENDING_BYTES_MAX
             and not self._has_ended
+            and not self._awaits_keys()
         )
+
+    def _awaits_keys(self) -> bool:
+        """Return whether the keys of a snapshot's leases are being loaded; permissions depend on them."""
+        state = self._member.state
+        if not (state.lessor.is_loading and state.auth.is_enabled):
+            return False
+        if not self._is_awaiting_keys:
+            self._is_awaiting_keys = True
+            state.lessor.when_loaded(partial(self._member.work.add, self._keys_loaded))
+        return True
+
+    def _keys_loaded(self) -> None:
+        self._is_awaiting_keys = False
+        self._advance()
 
     def _renew(self, lease_id: int) -> None:
         member, call = self._member, self._call

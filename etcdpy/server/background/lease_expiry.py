@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
@@ -11,7 +13,9 @@ if TYPE_CHECKING:
     from etcdpy.server.proposals import Result
 
 # Revocations that are proposed and not applied yet. Writes of clients wait behind them.
-REVOKES_MAX = 512
+REVOKES_MAX = 1024
+# Deadlines are checked at least so often, also with a longer heartbeat interval.
+CHECK_INTERVAL_S_MAX = 0.1
 
 
 class LeaseExpiry:
@@ -21,39 +25,79 @@ class LeaseExpiry:
         self._member = member
         self._revoking: set[int] = set()
         self._checkpoints_leases = member.config.features["LeaseCheckpoint"]
-        self._ticked_at = self._ticked_before = 0.0
-        self._job = member.scheduler.job("leases", self._step, self._revoking.__len__)
+        self._is_checkpointing = False
+        heartbeat_s = member.config.heartbeat_interval_ms / 1000
+        self._checks_per_tick = math.ceil(heartbeat_s / CHECK_INTERVAL_S_MAX)
+        self._interval_s = heartbeat_s / self._checks_per_tick
+        self._ticked_at = self._checked_at = self._checked_before = 0.0
+        self._was_confirmed = True
+        self._job = member.scheduler.job("leases", self._step, self._backlog)
 
     def tick(self, now: float) -> None:
         """Look for expired leases and due checkpoints. Called once in a heartbeat interval."""
-        self._ticked_before, self._ticked_at = self._ticked_at, now
-        if self._member.is_leader and len(self._member.state.lessor):
-            if self._checkpoints_leases:
-                self._checkpoint_leases(now)
+        self._ticked_at = now
+        self._check(now, self._checks_per_tick)
+
+    def _check(self, ticked_at: float, checks_left: int) -> None:
+        """Measure stalls and wake the job. Repeats itself until the next tick."""
+        member = self._member
+        if ticked_at != self._ticked_at or member.is_stopped:
+            return
+        now, lessor = member.clock(), member.state.lessor
+        self._checked_before, self._checked_at = self._checked_at, now
+        if not lessor.is_primary:
+            self._was_confirmed = True
+            return
+        # After a pause, renewals wait until a quorum has confirmed the leader.
+        is_confirmed = member.is_confirmed_leader
+        blocked_s = 0.0 if is_confirmed or self._was_confirmed else now - self._checked_before
+        self._was_confirmed = is_confirmed
+        lessor.stalls.check(now, now + self._interval_s, blocked_s)
+        if len(lessor) or lessor.unqueued:
             self._job.wake()
+        if checks_left > 1:
+            member.background.call_later(self._interval_s, partial(self._check, ticked_at, checks_left - 1))
+
+    def _backlog(self) -> int:
+        return len(self._revoking) + self._member.state.lessor.unqueued
 
     def _step(self) -> bool:
-        """Revoke some of the leases that had already expired at the tick before the last one.
+        """Revoke some of the leases that had already expired at the check before the last one.
 
-        Renewals that arrived before that tick have been read since then, even if the process was paused.
+        Renewals that arrived before that check have been read since then, even if the process was paused.
         """
         member = self._member
-        free = min(REVOKES_MAX - len(self._revoking), member.scheduler.rows_max)
-        if free <= 0 or not member.is_leader:
+        if not member.is_leader:
             return False
-        now = member.clock()
-        expired = member.state.lessor.expired(now, free, grace_s=now - self._ticked_before)
-        for lease_id in expired:
+        now, lessor = member.clock(), member.state.lessor
+        free, grace_s = REVOKES_MAX - len(self._revoking), now - self._checked_before
+        for lease_id in lessor.expired(now, free, grace_s=grace_s):
             self._revoke(lease_id)
-        return len(expired) == free
+        has_checkpoints = self._checkpoints_leases and self._checkpoint_leases()
+        can_revoke = len(self._revoking) < REVOKES_MAX and lessor.may_have_expired(now - grace_s)
+        return can_revoke or has_checkpoints or lessor.unqueued > 0
 
-    def _checkpoint_leases(self, now: float) -> None:
-        """Propose the remaining time of leases, so that a new leader does not start with their full TTL."""
-        due = self._member.state.lessor.checkpoints_due(now)
-        if due:
-            checkpoints = [pb.LeaseCheckpoint(ID=lease_id, remaining_TTL=left) for lease_id, left in due]
-            request = pb.LeaseCheckpointRequest(checkpoints=checkpoints)
-            self._member.propose_as_leader("lease_checkpoint", request)
+    def _checkpoint_leases(self) -> bool:
+        """Propose the remaining time of some leases, so that a new leader does not start with their full TTL.
+
+        Return whether that could continue at once.
+        """
+        if self._is_checkpointing:
+            return False
+        lessor = self._member.state.lessor
+        due = lessor.checkpoints_due(self._ticked_at)
+        if not due:
+            return lessor.has_checkpoints_due(self._ticked_at)
+        self._is_checkpointing = True
+        checkpoints = [pb.LeaseCheckpoint(ID=lease_id, remaining_TTL=left) for lease_id, left in due]
+        request = pb.LeaseCheckpointRequest(checkpoints=checkpoints)
+        self._member.propose_as_leader("lease_checkpoint", request, self._checkpointed)
+        return False
+
+    def _checkpointed(self, result: Result) -> None:
+        self._is_checkpointing = False
+        if result.error is None:
+            self._job.wake()
 
     def _revoke(self, lease_id: int) -> None:
         self._revoking.add(lease_id)

@@ -309,9 +309,12 @@ def build_state(config: Config, backend: Backend, platform: Platform, replaced: 
         config.lease_ttl_min_s,
         checkpoint_interval_s=platform.limits.checkpoint_interval_s,
         metrics=None if replaced is None else replaced.lessor.metrics,
+        rows_max=platform.scheduler.rows_max,
     )
-    for lease_id, key in store.attached_leases():
-        lessor.attach(lease_id, key)
+    lessor.load(store.attached_leases(), None if replaced is None else replaced.lessor)
+    # At a start nothing else waits. After a snapshot, `CommittedEntries` continues in steps.
+    while lessor.load_some() and replaced is None:
+        pass
     alarms = Alarms(backend)
     membership = Membership(backend, learners_max=config.max_learners)
     quota = Quota(config.quota_backend_bytes, lambda: backend.quota_bytes)

@@ -23,6 +23,8 @@ START, END = b"b/", b"b0"
 # Share of the actions that write. The others check the members.
 WRITES = 0.08
 LEASE_TTL_S = 2
+# Share of the writes that come with as many leases as keys. Nothing renews them.
+MANY_LEASES = 0.1
 
 
 class BulkClient(Operator):
@@ -50,6 +52,10 @@ class BulkClient(Operator):
         self._lease_id = self._rng.choice((0, process.member.request_ids.next_lease_id()))
         if self._lease_id:
             self._propose(process, "lease_grant", pb.LeaseGrantRequest(ID=self._lease_id, TTL=LEASE_TTL_S))
+        if self._rng.random() < MANY_LEASES:
+            for _ in range(KEYS):
+                grant = pb.LeaseGrantRequest(ID=process.member.request_ids.next_lease_id(), TTL=LEASE_TTL_S)
+                self._propose(process, "lease_grant", grant)
         value, request = b"%d" % self._rng.getrandbits(32), pb.TxnRequest()
         for number in range(KEYS):
             put = request.success.add().request_put

@@ -1,7 +1,7 @@
 """Simulated clients with leases, which check that no lease ends too early or too late.
 
-A new leader gives each lease its full TTL again, plus one or two election timeouts. The checks are that a
-leader gives no lease more than that, and that it revokes the lease then.
+A new leader gives each lease its full TTL again, plus one or two election timeouts and its own stalls. The
+checks are that a leader gives no lease more than that, and that it revokes the lease then.
 """
 
 from __future__ import annotations
@@ -171,7 +171,9 @@ class LeaseClient:
             paused_until = max(machine.paused_until for machine in self._world.machines.values())
             waited_until = max(paused_until, process.stalled_until)
             touched_at = max(self._touched_at, process.primary_since, waited_until)
-            late_s = lease.expires_at - touched_at - lease.ttl
+            # Stalls extend a lease by less than its TTL, or by the longest one.
+            stalled_s = min(lessor.stalls.mark(now), max(lease.ttl, waited_until - process.primary_since))
+            late_s = lease.expires_at - touched_at - lease.ttl - stalled_s
             if late_s > process.member.lease_extension_s + CALL_DELAY_S_MAX + END_S:
                 raise Violation(f"{lease} expires {late_s:.1f} s too late")
         # A renewal soon after an election can shorten the lease; this takes effect at the end of the longer

@@ -135,10 +135,14 @@ class CheckedMember(Member):
     def run(self, callback: Callable[[], None]) -> None:
         backend = self.process.backend
         backend.touched_rows = 0
+        lessor = self.state.lessor
+        lessor.visited = 0
         super().run(callback)
         rows_max = TURN_STEPS_MAX * self.scheduler.rows_max
         if backend.touched_rows > rows_max:
             raise Violation(f"one turn has touched {backend.touched_rows} rows, more than {rows_max}")
+        if lessor.visited > rows_max:
+            raise Violation(f"one turn has visited {lessor.visited} items of leases, more than {rows_max}")
 
     def apply(self, ready: Ready) -> None:
         index = self.applied_index

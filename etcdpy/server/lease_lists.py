@@ -1,0 +1,89 @@
+"""Lists all leases, or all keys of one, in steps (`server.apply.steps`).
+
+Each list shows one moment: the first step copies the references, the others sort and encode them.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import deque
+from itertools import islice, repeat
+from typing import TYPE_CHECKING, Any
+
+from etcdpy.auth import AuthError
+from etcdpy.server.errors import ServerError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from etcdpy.lease import Lease
+    from etcdpy.server.apply.steps import Steps
+    from etcdpy.server.scheduler import Scheduler
+
+    Listed = Callable[[Exception | None], None]
+
+
+def list_leases(leases: list[Lease], rows_max: int, add: Callable[[list[int]], None]) -> Steps[None]:
+    """Pass the ids of leases to `add` in pieces, the earliest deadline first."""
+    pairs = ((lease.expires_at, lease.id) for lease in leases)
+    return _sort(pairs, rows_max, lambda piece: add([lease_id for _, lease_id in piece]))
+
+
+def list_keys(lease: Lease, rows_max: int, add: Callable[[list[bytes]], None]) -> Steps[None]:
+    """Pass the keys that a lease has now to `add` in pieces, in order."""
+    return _sort(list(lease.keys), rows_max, add)
+
+
+class Listings:
+    """Runs listings. The long ones run one after the other, because each needs memory for all its items."""
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._scheduler = scheduler
+        self._long: deque[tuple[Steps[None], Listed]] = deque()
+
+    def run(self, steps: Steps[None], done: Listed) -> None:
+        """Start a listing. Call `done` with its error or None."""
+
+        def first_step() -> None:
+            if self._step(steps, done):
+                self._long.append((steps, done))
+                if len(self._long) == 1:
+                    self._scheduler.add(self._next_step)
+
+        self._scheduler.run(first_step)
+
+    def _next_step(self) -> None:
+        has_more = False
+        try:
+            has_more = self._step(*self._long[0])
+        finally:
+            if not has_more:
+                self._long.popleft()
+            if self._long:
+                self._scheduler.add(self._next_step)
+
+    def _step(self, steps: Steps[None], done: Listed) -> bool:
+        rows = 0
+        try:
+            while rows < self._scheduler.rows_max:
+                rows += next(steps)
+        except StopIteration:
+            done(None)
+        except (AuthError, ServerError) as error:
+            done(error)
+        else:
+            return True
+        return False
+
+
+def _sort(items: Iterable[Any], rows_max: int, add: Callable[[list[Any]], None]) -> Steps[None]:
+    """Sort pieces, then merge them. The merge frees the items as it goes."""
+    unsorted = iter(items)
+    runs: list[Iterable[Any]] = []
+    while run := sorted(islice(unsorted, rows_max), reverse=True):
+        runs.append(map(list.pop, repeat(run, len(run))))
+        yield len(run)
+    merged = heapq.merge(*runs)
+    while piece := list(islice(merged, rows_max)):
+        add(piece)
+        yield len(piece)

@@ -1,0 +1,113 @@
+"""Expiry after stalls, and work on more leases than fit into one step."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.rpc.services.lease import Lease
+from etcdpy.server.background.lease_expiry import LeaseExpiry
+from etcdpy.server.lease_lists import Listings, list_keys
+from etcdpy.server.scheduler import Scheduler
+from tests.rpc.fakes import FakeMember
+from tests.server.three_members import LEASE, TICK_S, ThreeMembers
+
+pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+
+TTL_S = 3
+
+
+def leader_with_lease():
+    cluster = ThreeMembers()
+    leader = cluster.elect()
+    cluster.propose(leader, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=TTL_S))
+    cluster.keep_alive(0.5)
+    return cluster, leader.member.state.lessor
+
+
+def test_stall_of_the_leader_does_not_count_against_a_lease():
+    cluster, lessor = leader_with_lease()
+    cluster.pass_time(2 * TTL_S)  # without ticks
+    cluster.run_for(TTL_S - 3 * TICK_S)
+    assert lessor.lookup(LEASE) is not None
+    cluster.run_for(8 * TICK_S)
+    assert lessor.lookup(LEASE) is None
+
+
+def test_under_constant_overload_an_abandoned_lease_ends_within_twice_its_ttl():
+    cluster, lessor = leader_with_lease()
+    renewed_at = cluster.clock.now
+    cluster.run_until(lambda: cluster.pass_time(3 * TICK_S) or lessor.lookup(LEASE) is None)
+    assert 1.5 * TTL_S < cluster.clock.now - renewed_at < 2 * TTL_S
+
+
+def test_expiry_does_not_wait_for_a_long_heartbeat_interval():
+    cluster, lessor = leader_with_lease()
+    member, renewed_at = cluster.leader().member, cluster.clock.now
+    member.config = replace(member.config, heartbeat_interval_ms=5000, election_timeout_ms=50_000)
+    member._late_s = 10.0
+    LeaseExpiry(member).tick(renewed_at)
+    cluster.pass_time(TTL_S + 3 * TICK_S)
+    assert lessor.lookup(LEASE) is None
+
+
+def stepping(member):
+    """Give a member a scheduler with steps of ten rows, and return its pending callbacks."""
+    pending = []
+    member.work = Scheduler(pending.append, rows_max=10, slice_s=0.0, clock=lambda: 0.0)
+    return pending
+
+
+def run_all(pending):
+    steps = 0
+    while pending:
+        pending.pop(0)()
+        steps += 1
+    return steps
+
+
+def list_through_service(member):
+    replies = []
+    Lease(member).leases(SimpleNamespace(closed=False, reply=replies.append), b"")
+    return replies
+
+
+def test_leases_are_listed_in_steps_by_their_deadlines():
+    member = FakeMember()
+    pending, lessor = stepping(member), member.state.lessor
+    for lease_id in range(1, 101):
+        lessor.grant(lease_id, 10 + lease_id * 7 % 100)
+    lessor.expired(0.0)
+    replies = list_through_service(member)
+    lessor.revoke(1)
+    assert run_all(pending) >= 19
+    listed = [lease.ID for lease in pb.LeaseLeasesResponse.FromString(replies[0]).leases]
+    assert listed == sorted(range(1, 101), key=lambda lease_id: lease_id * 7 % 100)
+
+
+def test_list_waits_until_the_leases_of_a_snapshot_are_loaded():
+    member = FakeMember()
+    pending, lessor = stepping(member), member.state.lessor
+    lessor.grant(LEASE, 60)
+    lessor.load([])
+    replies = list_through_service(member)
+    run_all(pending)
+    assert not replies
+    lessor.load_some()
+    run_all(pending)
+    assert [lease.ID for lease in pb.LeaseLeasesResponse.FromString(replies[0]).leases] == [LEASE]
+
+
+def test_keys_are_listed_in_steps_as_they_were_at_the_start():
+    member = FakeMember()
+    pending, lessor = stepping(member), member.state.lessor
+    lease, keys = lessor.grant(LEASE, 60), [b"%03d" % number for number in range(100)]
+    for key in keys:
+        lessor.attach(LEASE, key)
+    listings, first, second, errors = Listings(member.work), [], [], []
+    listings.run(list_keys(lease, 10, first.extend), errors.append)
+    lessor.detach(LEASE, keys[0])
+    listings.run(list_keys(lease, 10, second.extend), errors.append)
+    assert run_all(pending) >= 38
+    assert (first, second, errors) == (keys, keys[1:], [None, None])
