@@ -173,6 +173,7 @@ class Lessor:
         self._deadlines = Deadlines()
         self._checkpoints = Deadlines()
         self._revoke_waiters: dict[int, list[Callable[[], None]]] = {}
+        self._role_waiters: list[Callable[[], None]] = []
         self.is_loading = False
         self._loading: Iterator[None] = iter(())
         self._load_waiters: list[Callable[[], None]] = []
@@ -327,6 +328,7 @@ class Lessor:
         timing = self._timing
         timing.promotion, timing.resumed_at = self._promotions, now + extend_s
         self._unqueued = self.leases()
+        self._call_role_waiters()
 
     def demote(self) -> None:
         """Become secondary: remove all deadlines and call the callbacks that wait for revocations."""
@@ -335,6 +337,11 @@ class Lessor:
         self._clear_deadlines()
         for lease_id in list(self._revoke_waiters):
             self._call_waiters(lease_id)
+        self._call_role_waiters()
+
+    def when_role_changes(self, done: Callable[[], None]) -> None:
+        """Call `done` after the next `promote` or `demote`."""
+        self._role_waiters.append(done)
 
     def renew(self, lease_id: int, now: float) -> int:
         """Restart the TTL of a lease and return the TTL in seconds.
@@ -435,6 +442,11 @@ class Lessor:
 
     def _call_waiters(self, lease_id: int) -> None:
         for done in self._revoke_waiters.pop(lease_id, ()):
+            done()
+
+    def _call_role_waiters(self) -> None:
+        waiters, self._role_waiters = self._role_waiters, []
+        for done in waiters:
             done()
 
     def _queue_some(self, now: float) -> None:

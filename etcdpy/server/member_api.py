@@ -231,7 +231,7 @@ class MemberApi:
                 otherwise()
 
         if member.is_leader and not member.state.lessor.is_primary:
-            member.confirm_read(confirmed)  # a read index is never before the first entry of the term
+            member.state.lessor.when_role_changes(lambda: self.at_leader(here, otherwise, done))
         elif member.is_leader and not member.is_confirmed_leader:
             member.confirm_leader(confirmed)
         else:
