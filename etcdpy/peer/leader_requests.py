@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.peer.forwarded_calls import LeaderLink
-    from etcdpy.peer.local_member import LocalMember
+    from etcdpy.peer.local_member import LeaderHandlers
     from etcdpy.server.member import Member
     from etcdpy.server.proposals import Done
 
@@ -92,7 +92,7 @@ class LeaderRequests:
         self._forwarded.send(Post(f"{PROMOTE}{member_id}", b"", token), parse, done)
 
 
-def serve_request(leader: LocalMember, request: Post, done: Callable[[int, bytes], None]) -> None:
+def serve_request(leader: LeaderHandlers, request: Post, done: Callable[[int, bytes], None]) -> None:
     """Pass a forwarded request to a member of this process. Call `done(status, body)`."""
     if request.path == renewal_batches.PATH:
         leader.renew_leases(request.data, done)

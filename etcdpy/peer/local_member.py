@@ -32,7 +32,23 @@ class Database(Protocol):
         """Release the file."""
 
 
-class LocalMember(Protocol):
+class LeaderHandlers(Protocol):
+    """The requests that only the leader answers. Callbacks receive an HTTP status and a body."""
+
+    def renew_lease(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
+        """Handle POST /leases."""
+
+    def renew_leases(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
+        """Handle a batch of renewals (`server.renewal_batches`)."""
+
+    def lease_time_to_live(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
+        """Handle POST /leases/internal."""
+
+    def promote(self, member_id: int, token: str, done: Callable[[int, bytes], None]) -> None:
+        """Handle POST /members/promote/<id>; `token` is the auth token of the client."""
+
+
+class LocalMember(LeaderHandlers, Protocol):
     """What the peer port requires of the local member. Callbacks receive an HTTP status and a body."""
 
     member_id: int
@@ -58,18 +74,6 @@ class LocalMember(Protocol):
 
     def version_json(self) -> bytes:
         """Return the body of GET /version."""
-
-    def renew_lease(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
-        """Handle POST /leases."""
-
-    def renew_leases(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
-        """Handle a batch of renewals (`server.renewal_batches`)."""
-
-    def lease_time_to_live(self, data: bytes, done: Callable[[int, bytes], None]) -> None:
-        """Handle POST /leases/internal."""
-
-    def promote(self, member_id: int, token: str, done: Callable[[int, bytes], None]) -> None:
-        """Handle POST /members/promote/<id>; `token` is the auth token of the client."""
 
     def hash_kv(self, revision: int, done: Callable[[int, bytes], None]) -> None:
         """Handle GET /members/hashkv."""
