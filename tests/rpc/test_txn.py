@@ -38,9 +38,6 @@ class NullBackend:
 
     def delete(self, bucket: int, key: bytes) -> None: ...
 
-    def items(self, bucket: int) -> list[tuple[bytes, bytes]]:
-        return []
-
 
 class Executor:
     """Applies requests to a store, with a lessor that has leases 5 and 6."""

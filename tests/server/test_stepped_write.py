@@ -25,6 +25,8 @@ class State:
         self.store = Store(self.backend, segment_keys_max=8, rows_max=rows_max)
         self.hub = WatchHub(self.store)
         self.lessor = Lessor(self.backend, 2)
+        self.lessor.load(self.store.attached_leases())
+        self.lessor.load_some()
 
     def begin(self, request):
         write = SteppedWrite(self.store, self.hub, self.lessor)
