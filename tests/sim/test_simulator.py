@@ -33,6 +33,9 @@ def check(seed: int, members: int, turns: int) -> run.Outcome:
 
 def test_clusters_are_correct_under_faults() -> None:
     outcomes = [check(seed, run.size_of(seed), TURNS) for seed in range(1, SEEDS + 1)]
+    # Every change of the member changes which seeds have the rare events.
+    while run.EVENTS - set(run.events_of(outcomes)) and (seed := len(outcomes) + 1) <= 3 * SEEDS:
+        outcomes.append(check(seed, run.size_of(seed), TURNS))
     # A run without events would be correct, too.
     assert sum(outcome.commits for outcome in outcomes) > SEEDS * 20
     assert sum(outcome.terms for outcome in outcomes) > SEEDS
