@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import ssl
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from httptools import HttpParserError, HttpResponseParser
@@ -59,6 +59,7 @@ class HttpClient:
         self._local_address = local_address
         self._idle: defaultdict[str, deque[_ClientConnection]] = defaultdict(deque)
         self._failed_urls: set[str] = set()
+        self._dials: Counter[str] = Counter()
         self._open: set[_ClientConnection] = set()
 
     async def request(
@@ -102,6 +103,10 @@ class HttpClient:
     def has_failed(self, url: str) -> bool:
         """Return whether the last `request` to a URL got no response."""
         return url in self._failed_urls
+
+    def spare_connections(self, url: str) -> int:
+        """Return the number of idle connections to a URL, minus those that are being opened."""
+        return len(self._idle[url]) - self._dials[url]
 
     async def upload(
         self,
@@ -170,6 +175,7 @@ class HttpClient:
             connection = idle.pop()
             if not connection.transport.is_closing():
                 return connection, False
+        self._dials[url] += 1
         try:
             async with asyncio.timeout(CONNECT_SECONDS):
                 return await self._dial(url), True
@@ -180,6 +186,8 @@ class HttpClient:
         except OSError as error:
             kind = ConnectionRefusedError if isinstance(error, ConnectionRefusedError) else ConnectionError
             raise kind(f"dial {_dial_address(url)}: {_error_text(error)}") from error
+        finally:
+            self._dials[url] -= 1
 
     async def _dial(self, url: str) -> _ClientConnection:
         loop = asyncio.get_running_loop()

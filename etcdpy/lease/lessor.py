@@ -323,7 +323,7 @@ class Lessor:
         """Become primary: set the deadline of each lease to `next_ttl` plus `extend_s` from now."""
         assert not self.is_loading, "promoted before the leases are loaded"
         self.is_primary = True
-        self._clear_deadlines()
+        self._timing.stalls = Stalls()
         self._promotions += 1
         timing = self._timing
         timing.promotion, timing.resumed_at = self._promotions, now + extend_s
@@ -334,7 +334,8 @@ class Lessor:
         """Become secondary: remove all deadlines and call the callbacks that wait for revocations."""
         self.is_primary = False
         self._timing.promotion = 0
-        self._clear_deadlines()
+        # Freeing the queues would take long. After a promotion, each lease replaces its entries.
+        self._unqueued = []
         for lease_id in list(self._revoke_waiters):
             self._call_waiters(lease_id)
         self._call_role_waiters()
@@ -369,6 +370,8 @@ class Lessor:
         From then on their renewals are refused. Leases that expired less than `grace_s` ago are left out,
         because their renewals may have been received but not read.
         """
+        if not self.is_primary:
+            return []
         self._queue_some(now)
         due, deadlines = now - grace_s, self._deadlines
         found: list[int] = []
@@ -398,17 +401,17 @@ class Lessor:
 
     def may_have_expired(self, before: float) -> bool:
         """Return whether the queue has further entries with a deadline up to this time."""
-        return self._deadlines.has_due(before)
+        return self.is_primary and self._deadlines.has_due(before)
 
     def has_checkpoints_due(self, now: float) -> bool:
         """Return whether `checkpoints_due` has leases to visit."""
-        return self._checkpoints.has_due(now)
+        return self.is_primary and self._checkpoints.has_due(now)
 
     def checkpoints_due(self, now: float) -> list[tuple[int, int]]:
         """Return lease id and remaining seconds of some leases whose checkpoint is due."""
         due: list[tuple[int, int]] = []
         for _ in range(self._rows_max):
-            if not self._checkpoints.has_due(now):
+            if not self.has_checkpoints_due(now):
                 break
             self.visited += 1
             lease_id = self._checkpoints.pop()
@@ -473,11 +476,6 @@ class Lessor:
         # Also if the lease expires before that, because a renewal does not schedule a checkpoint.
         if lease.ttl > self._checkpoint_interval_s:
             self._checkpoints.schedule(lease.id, now + self._checkpoint_interval_s)
-
-    def _clear_deadlines(self) -> None:
-        self._unqueued = []
-        self._deadlines, self._checkpoints = Deadlines(), Deadlines()
-        self._timing.stalls = Stalls()
 
     def _persist(self, lease: Lease) -> None:
         stored = StoredLease(ID=lease.id, TTL=lease.ttl, RemainingTTL=lease.remaining_ttl)

@@ -90,6 +90,11 @@ class PeerCalls(LeaderRequests):
         except TimeoutError:
             return None
 
+    def spare_connections(self, member_id: int) -> int:
+        """Return the number of idle connections to a member, minus those that are being opened."""
+        leader = self._member.state.membership.get(member_id)
+        return 0 if leader is None else sum(map(self._client.spare_connections, leader.peer_urls))
+
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
         """Run a callback after a delay, unless `stop` has been called by then."""
         if delay_s:

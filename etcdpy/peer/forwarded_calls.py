@@ -35,6 +35,9 @@ BATCHES_MAX = 4
 REQUESTS_PER_SECOND = 20_000
 REQUESTS_MIN = 32
 REQUESTS_MAX = 1024
+# Connections that are opened at a time: this many, or a quarter of the requests on their way. More TLS
+# handshakes would slow down a leader that is slow already.
+DIALS_MIN = 4
 # A request that takes this much longer than a round trip waits for something, such as the end of its lease.
 SLOW_S = 0.25
 # Responses to a batch that say nothing about the leader's support for batches; 0 is no response.
@@ -61,6 +64,9 @@ class LeaderLink(Protocol):
         done: Callable[[T | None], None],
     ) -> Callable[[], object]:
         """Call `done` later with the parsed response, or with None. Return a function that cancels this."""
+
+    def spare_connections(self, member_id: int) -> int:
+        """Return the number of idle connections to a member, minus those that are being opened."""
 
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
         """Run a callback after a delay."""
@@ -165,7 +171,7 @@ class ForwardedCalls:
             if not batch:
                 break
             self._send_batch(batch, now)
-        if self._leader_id:
+        if self._leader_id and singles:
             for single in self._take(singles, self._free_requests(), now):
                 self._send_single(single, now)
         if self._leader_id and not self._takes_batches:
@@ -183,7 +189,9 @@ class ForwardedCalls:
         Each slow one makes room for two others, so that even many of them do not hold up the queue for long.
         """
         needed = max(REQUESTS_MIN, int(REQUESTS_PER_SECOND * (self._round_trip_s or 0.0)))
-        return min(needed + 2 * self._slow_singles, self._requests_max) - len(self._sent_singles)
+        sent = len(self._sent_singles)
+        connections = self._link.spare_connections(self._leader_id) + max(DIALS_MIN, sent // 4)
+        return min(needed + 2 * self._slow_singles - sent, self._requests_max - sent, connections)
 
     def _take(self, queue: deque[Any], count: int, now: float) -> list[Any]:
         """Remove and return up to `count` requests. Fail those at the front whose time is over."""

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from etcdpy.lease import LeaseNotFound
-from etcdpy.peer.forwarded_calls import BATCHES_MAX, RENEW, REQUESTS_MIN, SLOW_S, ForwardedCalls
+from etcdpy.peer.forwarded_calls import BATCHES_MAX, DIALS_MIN, RENEW, REQUESTS_MIN, SLOW_S, ForwardedCalls
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server import renewal_batches as batches
 from etcdpy.server.errors import NoLeader, Timeout
@@ -25,6 +25,9 @@ class Follower:
         sent = SimpleNamespace(to=member_id, path=request.path, data=request.data, parse=parse, done=done)
         self.sent.append(sent)
         return lambda: self.sent.remove(sent)
+
+    def spare_connections(self, member_id):
+        return 1000
 
     def call_later(self, delay_s, callback):
         self.timers.append((self.now + delay_s, callback))
@@ -111,6 +114,14 @@ def test_renewals_that_wait_at_an_etcd_leader_do_not_block_the_others(follower):
         follower.answer_like_etcd(waits=lambda lease_id: lease_id <= 200)
         follower.wait(SLOW_S + 0.06)
     assert list(follower.results) == [201]
+
+
+def test_slow_handshakes_do_not_lead_to_more_of_them(follower):
+    follower.spare_connections = lambda member_id: -len(follower.sent)
+    follower.renew(*range(1, 1001))
+    follower.answer_like_etcd()
+    follower.wait(2.0)
+    assert len(follower.sent) == DIALS_MIN
 
 
 @pytest.mark.parametrize(("leader_id", "error"), [(0, NoLeader), (1, Timeout)])

@@ -149,6 +149,10 @@ class SimPeers(LeaderRequests):
         )
         return waiting.clear
 
+    def spare_connections(self, member_id: int) -> int:
+        """Return 0, because simulated calls have no connections."""
+        return 0
+
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
         """Run a callback of the member after a delay."""
         self._process.call_later(delay_s, self._member.run, callback)
