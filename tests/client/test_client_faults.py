@@ -99,6 +99,8 @@ def test_watch_and_writes_are_exact_while_members_are_killed(candidate_servers: 
             last = client.put("w/key", "end").header.revision
             seen = []
             while watch.revision < last:
-                seen += [event.value for event in watch.next_batch(TIMEOUT_S).events]
+                # A write that has timed out can still be applied after the last one.
+                events = watch.next_batch(TIMEOUT_S).events
+                seen += [event.value for event in events if event.kv.mod_revision <= last]
         assert seen.pop() == b"end"
         check_history(seen, writer)

@@ -270,8 +270,7 @@ def test_lease_moves_from_a_frozen_member_before_it_expires(server, spare, clock
     async def scenario():
         async with AsyncClient(settings=settings) as client:
             lease = await client.lease(TTL_S, id=7)
-            await wait_until(clock.advance_to_renewal(lease))
-            await wait_until(lambda: not client._lease_stream._sent_at)
+            await wait_until(lambda: client._lease_stream._last_response_at)
             server.pause()
             clock.advance_to_renewal(lease)
             await wait_until(lambda: client._lease_stream._sent_at)
