@@ -25,6 +25,7 @@ pytestmark = pytest.mark.cluster
 
 SECONDS_MAX = 20.0
 _IDENTITY = re.compile(r'"(cluster_id|member_id|raft_term|ID|leader)":"\d{15,}"|"raft_term":"\d+"')
+_STRING_OR_SPACE = re.compile(r'("(?:[^"\\]|\\.)*")|(?<=,) ')
 
 
 @dataclass(frozen=True)
@@ -47,11 +48,15 @@ def send_request(
         named = {name.replace("_", "-"): value for name, value in headers.items()}
         connection.request(method, path, body.encode(), named)
         response = connection.getresponse()
+        text = response.read().decode()
+        if server.kind.name != "etcdpy" and text.startswith("{"):
+            # Go's protobuf puts a space after each comma or not, depending on a hash of the program's file.
+            text = _STRING_OR_SPACE.sub(r"\1", text)
         return GatewayResponse(
             response.status,
             response.getheader("Content-Type", ""),
             response.getheader("Grpc-Metadata-Content-Type", ""),
-            _IDENTITY.sub("identity", response.read().decode()),
+            _IDENTITY.sub("identity", text),
         )
     finally:
         connection.close()
