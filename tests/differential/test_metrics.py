@@ -39,6 +39,7 @@ DIFFERENT_LABELS = {
 }
 DIFFERENT_VALUES = {
     "etcd_debugging_disk_backend_commit_": "commits depend on time and on the database",
+    "etcd_debugging_lease_renewed_total": "etcd sometimes renews the lease of a Lock or Campaign call",
     "etcd_debugging_mvcc_db_compaction_last": "a time",
     "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds": "the steps of a compaction differ",
     "etcd_disk_backend_commit_duration_seconds": "commits depend on time",
@@ -284,6 +285,7 @@ def test_values_are_equal(pages: tuple[Scrape, Scrape]) -> None:
     theirs, ours = map(comparable_values, pages)
     different = {name: (theirs[name], ours[name]) for name in theirs if theirs[name] != ours[name]}
     assert different == {}
+    assert pages[1].value("etcd_debugging_lease_renewed_total") == 1
     assert proposal_difference(*pages) <= PROPOSAL_DIFFERENCE_MAX
 
 
