@@ -13,9 +13,8 @@ SECRET_WORDS: Final = ("PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL")
 # From `://` to the last `@` of a URL, because a password may contain `/`, `,` and `@` without escapes.
 _IN_MESSAGE: Final = re.compile(r'(?<=://)(?!/)(?:(?!://)[^\s"])+(?=@)')
 # In a setting it may also contain spaces and quotes, and an endpoint needs no scheme.
-_IN_SETTING: Final = re.compile(
-    r"(?<=://)(?!/)(?:(?!://).)+(?=@)|(?<![^=,])[^=,:/@]+:(?!//)[^,]*(?=@)", re.DOTALL
-)
+_IN_URL: Final = re.compile(r"(?<=://)(?!/)(?:(?!://).)+(?=@)", re.DOTALL)
+_ENDPOINT_USER: Final = re.compile(r"(?<![^=])[^=:/@]+:(?!//)")
 # Up to the value. Quotes in a YAML list easily make one argument of a flag, a space and its value.
 _FLAG: Final = re.compile(r"-+([^=\s]*)([=\s]?)")
 
@@ -32,7 +31,16 @@ def hide_in_message(text: str) -> str:
 
 def hide_in_setting(value: str, *, is_secret: bool = False) -> str:
     """Hide the value of a secret setting, and otherwise the credentials of its URLs and endpoints."""
-    return HIDDEN if is_secret and value else _IN_SETTING.sub(HIDDEN, value)
+    if is_secret and value:
+        return HIDDEN
+    return ",".join(map(_hide_in_endpoint, _IN_URL.sub(HIDDEN, value).split(",")))
+
+
+def _hide_in_endpoint(endpoint: str) -> str:
+    """Hide `user:password` before the last `@`. The time must be linear, because clients send URLs too."""
+    head, _, host = endpoint.rpartition("@")
+    user = _ENDPOINT_USER.search(head)
+    return endpoint if user is None else f"{head[: user.start()]}{HIDDEN}@{host}"
 
 
 def hide_in_arguments(arguments: Sequence[str], is_secret: Callable[[str], bool] = looks_secret) -> list[str]:

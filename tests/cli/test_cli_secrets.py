@@ -8,6 +8,7 @@ import sys
 import pytest
 
 from etcdpy import cli, process
+from etcdpy.cluster.urls import BadUrl, parse_urls
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import hide_secrets
 from etcdpy.ctl import main as ctl
@@ -56,6 +57,12 @@ def test_secrets_are_hidden_in_the_command_line_and_its_errors(capfd, arguments,
     assert hide_secrets(arguments) == shown
     assert cli.main(["--heartbeat-interval=0", *arguments]) != 0
     assert "tiger" not in "".join(capfd.readouterr())
+
+
+@pytest.mark.parametrize("part", ["a:=", "a=", "://a", "a:@", "a:=,"])
+def test_the_longest_url_of_a_client_is_refused_without_stalling_the_member(part):
+    with pytest.raises(BadUrl):
+        parse_urls([part * 300_000 + ",@"])
 
 
 def test_other_values_are_shown():
