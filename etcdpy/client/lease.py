@@ -56,7 +56,7 @@ class BaseLease:
 
     @property
     def is_held(self) -> bool:
-        """Whether the lease is neither lost nor released or revoked. `lease_stream` states the rule."""
+        """Whether the lease is neither lost nor revoked. `lease_stream` states the rule."""
         return self._stream.is_held(self._handle)
 
     @property
@@ -86,13 +86,13 @@ class BaseLease:
 
     @sync_or_async
     async def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait until the lease is not held, at most `timeout` seconds. Return whether it is lost."""
+        """Wait until the renewals end, at most `timeout` seconds. Return whether a loss has ended them."""
         handle = self._handle
         end = math.inf if timeout is None else lease_stream.clock() + timeout
-        while self.is_held and (now := lease_stream.clock()) < end:
+        while handle.is_renewed and self.is_held and (now := lease_stream.clock()) < end:
             wait_s = min(end - now, handle.lease.deadline - now, WAIT_S_MAX)
             await handle.changed.wait_for(lambda: not handle.is_renewed, max(wait_s, 0.0))
-        if not self.is_lost:
+        if handle.is_released or not self.is_lost:
             return False
         self._stream.expire_if_due(self.id)
         await self._stream.caller.transport.finish_callbacks()
@@ -114,6 +114,7 @@ class BaseLease:
         await self._revoke()
 
     async def _revoke(self) -> None:
+        self._handle.is_given_up = True
         self._stream.remove(self._handle)
         error = self._stream.find_loss(self._handle)
         # The server may still have a lease that was released, or whose renewals asyncio cancelled on exit.
@@ -171,8 +172,13 @@ class LeaseCalls(Calls):
 
     async def _lease(self, ttl: int, id: int) -> Lease | AsyncLease:
         granted_at = lease_stream.clock()
-        response = await self._send(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl, ID=id))
+        response = await self._grant(ttl, id)
         return self._start_renewing(response.ID, response.TTL, granted_at)
+
+    async def _grant(self, ttl: int, id: int) -> pb.LeaseGrantResponse:
+        response = await self._send(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl, ID=id))
+        self._lease_stream.mark_gone(response.ID)  # an earlier lease with this id has ended, with its keys
+        return response
 
     @sync_or_async_resource(Lease, AsyncLease)
     async def keep_alive(self, lease: SupportsLease | int) -> Lease | AsyncLease:
@@ -184,7 +190,7 @@ class LeaseCalls(Calls):
     @sync_or_async
     async def grant(self, ttl: int, *, id: int = 0) -> int:
         """Grant a lease that is not renewed, and return its id."""
-        return (await self._send(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl, ID=id))).ID
+        return (await self._grant(ttl, id)).ID
 
     @sync_or_async
     async def revoke(self, lease: SupportsLease | int) -> None:
@@ -217,6 +223,7 @@ class LeaseCalls(Calls):
         return cls(self, self._lease_stream, handle)
 
     async def _keep_alive_once(self, lease: int) -> int:
+        sent_at = lease_stream.clock()
         response = await self._caller.call(
             rpcs.LEASE_KEEP_ALIVE,
             pb.LeaseKeepAliveRequest(ID=lease),
@@ -226,6 +233,7 @@ class LeaseCalls(Calls):
         )
         if response.TTL <= 0:
             raise LeaseNotFound(TEXT_NOT_FOUND, grpc.StatusCode.NOT_FOUND)
+        self._lease_stream.confirm(lease, response.TTL, sent_at)
         return response.TTL
 
     async def _time_to_live(self, lease: int, *, keys: bool) -> TimeToLive:

@@ -49,7 +49,7 @@ def clock() -> float:
     return time.monotonic() if _CLOCK_ID is None else time.clock_gettime(_CLOCK_ID)
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, weakref_slot=True, eq=False)
 class LeaseState:
     """One lease that is kept alive. All times are on `clock`."""
 
@@ -59,8 +59,8 @@ class LeaseState:
     next_renewal: float = 0.0
     pid: int = field(default_factory=os.getpid)
     handles: list[LeaseHandle] = field(default_factory=list)
-    claims: WeakValueDictionary[bytes, object] = field(default_factory=WeakValueDictionary)
-    """The lock and election keys that are in use with this lease, and their users."""
+    is_gone: bool = False
+    """Whether the server does not have the lease, or is about to revoke it."""
 
     def confirm(self, sent_at: float, ttl_s: int) -> None:
         """Record that the server has granted or renewed the lease by a request sent at `sent_at`."""
@@ -78,6 +78,8 @@ class LeaseHandle:
     is_renewed: bool = True
     is_released: bool = False
     """Whether its user has stopped the renewals."""
+    is_given_up: bool = False
+    """Whether its user has begun to revoke the lease through this handle."""
     is_revoked: bool = False
     """Whether its user has revoked the lease through this handle, which is no loss."""
     loss_error: EtcdError | None = None
@@ -94,6 +96,10 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
     def __init__(self, caller: Caller) -> None:
         super().__init__(caller, rpcs.LEASE_KEEP_ALIVE, "lease")
         self._leases: dict[int, LeaseState] = {}
+        self._released: WeakValueDictionary[int, LeaseState] = WeakValueDictionary()
+        """Leases that are not renewed any more. They are held for the rest of their TTL."""
+        self.claims: WeakValueDictionary[tuple[int, bytes], object] = WeakValueDictionary()
+        """By lease id and prefix, the users of lock and election keys."""
         self._sent_at: dict[int, deque[float]] = {}
         """By lease id, the send times of the renewals on this stream that have no response yet."""
         self._last_response_at = 0.0
@@ -107,8 +113,8 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         """Keep a lease alive that was granted or renewed by a request sent at `granted_at`. Raises Closed."""
         with self.lock:
             self.ensure_running()
-            self.expire_if_due(lease_id)
-            lease = self._leases.setdefault(lease_id, LeaseState(lease_id))
+            lease = self._leases[lease_id] = self._find_held(lease_id) or LeaseState(lease_id)
+            self._released.pop(lease_id, None)
             lease.confirm(granted_at, ttl_s)
             handle = LeaseHandle(lease, self.caller.transport.new_condition(self.lock))
             lease.handles.append(handle)
@@ -117,6 +123,19 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
                 self._is_timer_running = True
             self._wake_timer()
             return handle
+
+    def confirm(self, lease_id: int, ttl_s: int, sent_at: float) -> None:
+        """Record a renewal that was sent outside this stream."""
+        with self.lock:
+            if (lease := self._find_held(lease_id)) is not None:
+                lease.confirm(sent_at, ttl_s)
+
+    def _find_held(self, lease_id: int) -> LeaseState | None:
+        self.expire_if_due(lease_id)
+        released = self._released.get(lease_id)
+        if released is not None and clock() < released.deadline:
+            return released
+        return self._leases.get(lease_id)
 
     def find_loss(self, handle: LeaseHandle) -> EtcdError | None:
         """Return why the lease is lost, None if it is not. Takes no lock, so any thread may call it."""
@@ -128,11 +147,13 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
                 last_error = f": {self.last_error}" if self.last_error is not None else ""
                 text = f"lease {lease.id:x} was not renewed within its {lease.ttl_s} s{last_error}"
                 handle.loss_error = DeadlineExceeded(text, grpc.StatusCode.DEADLINE_EXCEEDED)
+            elif lease.is_gone and not handle.is_given_up:
+                handle.loss_error = LeaseNotFound(TEXT_NOT_FOUND, grpc.StatusCode.NOT_FOUND)
         return handle.loss_error
 
     def is_held(self, handle: LeaseHandle) -> bool:
         """Return whether the lease is neither lost nor given up by its user. Any thread may call it."""
-        return self.find_loss(handle) is None and handle.is_renewed
+        return self.find_loss(handle) is None and not handle.is_given_up
 
     def expire_if_due(self, lease_id: int) -> None:
         """If the lease has just been lost, stop its renewals and notify its users."""
@@ -144,7 +165,8 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
     def mark_gone(self, lease_id: int) -> None:
         """Record that the server does not have the lease, or is about to revoke it."""
         with self.lock:
-            if (lease := self._leases.get(lease_id)) is not None:
+            if (lease := self._leases.get(lease_id) or self._released.pop(lease_id, None)) is not None:
+                lease.is_gone = True
                 self._mark_lost(lease, LeaseNotFound(TEXT_NOT_FOUND, grpc.StatusCode.NOT_FOUND))
 
     def remove(self, handle: LeaseHandle) -> None:
@@ -159,7 +181,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
             self._end_renewals(handle)
             handle.lease.handles.remove(handle)
             if not handle.lease.handles:
-                del self._leases[handle.lease.id]
+                self._released[handle.lease.id] = self._leases.pop(handle.lease.id)
                 self._wake_timer()
                 self.close_if_idle()
 
@@ -199,6 +221,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         """Forget the parent's leases, without running their callbacks."""
         super().after_fork()
         self._leases, self._is_timer_running = {}, False
+        self._released, self.claims = WeakValueDictionary(), WeakValueDictionary()
 
     # The timer.
 

@@ -21,11 +21,14 @@ from etcdpy.client import compare, op, rpcs
 from etcdpy.client.errors import Closed, CompactedError, EtcdError, NotHeld
 from etcdpy.client.keys import Key, as_bytes, prefix
 from etcdpy.client.lease import LeaseCalls
+from etcdpy.client.lease_stream import WAIT_S_MAX
 from etcdpy.client.results import GetResult
 from etcdpy.client.retry import PAUSE_MAX_S, is_stream_interrupted
 from etcdpy.client.watch import WatchCalls
 
 if TYPE_CHECKING:
+    from contextlib import AbstractContextManager
+
     from etcdpy.client.compare import Compare
     from etcdpy.client.lease import AsyncLease, Lease
     from etcdpy.client.transport import Condition
@@ -43,6 +46,7 @@ class QueueCalls(WatchCalls, LeaseCalls):
 class _Claim:
     """One attempt to become the owner, from the request until its key is removed."""
 
+    lock: AbstractContextManager[object]
     changed: Condition
     pid: int = field(default_factory=os.getpid)
     lease: Lease | AsyncLease | None = None
@@ -61,12 +65,17 @@ class _Claim:
             raise NotHeld("the request was withdrawn while it was in the queue")
         if self.lease is not None and not self.lease.is_held:
             self.lease.check()
-            raise NotHeld(f"lease {self.lease.id:x} was released or revoked")
+            raise NotHeld(f"lease {self.lease.id:x} was revoked")
 
     def interrupt(self) -> None:
         """End the wait for the predecessor."""
         if self.watch is not None:
             self.watch._cancel()
+
+    def interrupt_if_lease_ended(self) -> None:
+        """End the wait for the predecessor, unless the lease is still held."""
+        if self.lease is not None and not self.lease.is_held:
+            self.interrupt()
 
 
 class QueueEntry:
@@ -141,7 +150,7 @@ class QueueEntry:
                     f"{self._prefix[:-1]!r} is held or requested already through this object; release it "
                     "first, and give each thread or task an object of its own"
                 )
-            claim = self._claim = _Claim(self._transport.new_condition(self._lock))
+            claim = self._claim = _Claim(self._lock, self._transport.new_condition(self._lock))
         try:
             if await self._wait_for_turn(claim, value, deadline):
                 claim.is_owner = True
@@ -184,11 +193,14 @@ class QueueEntry:
         while lease is not None:
             claim.check()
             with lease._stream.lock:
-                other = lease._handle.lease.claims.setdefault(self._prefix, claim)
+                other = lease._stream.claims.setdefault((lease.id, self._prefix), claim)
                 assert isinstance(other, _Claim), f"{other!r} is no claim"
                 if other is claim or other.is_removed:
-                    lease._handle.lease.claims[self._prefix] = claim
+                    lease._stream.claims[lease.id, self._prefix] = claim
                     break
+            if other.lease is not None and not other.lease.is_held:
+                # The lease was taken up again. A later release of the old claim would delete our key.
+                await self._withdraw(other)
             if not other.is_withdrawn:
                 raise NotHeld(f"{self._prefix[:-1]!r} is held or requested already with lease {lease.id:x}")
             if not await _wait_removed(other, _seconds_until(deadline)):
@@ -240,20 +252,26 @@ class QueueEntry:
         assert claim.lease is not None
         watch = claim.watch = await self._client._watch(key, start_revision=since, only="delete")
         on_end = claim.lease._handle.on_end
-        on_end.append(claim.interrupt)
+        on_end.append(claim.interrupt_if_lease_ended)
         try:
-            claim.check()
-            while not (await watch._next_batch(_seconds_until(deadline))).events:
-                pass
-        except TimeoutError:
-            return False
+            while True:
+                claim.check()  # nothing reports the end of a lease that was released
+                left = _seconds_until(deadline)
+                try:
+                    if (
+                        await watch._next_batch(WAIT_S_MAX if left is None else min(left, WAIT_S_MAX))
+                    ).events:
+                        break
+                except TimeoutError:
+                    if left is not None and left <= WAIT_S_MAX:
+                        return False
         except CompactedError:
             pass  # the caller reads the queue again
         except EtcdError:
             claim.check()
             raise
         finally:
-            on_end.remove(claim.interrupt)
+            on_end.remove(claim.interrupt_if_lease_ended)
             watch._cancel()
         return True
 
@@ -261,7 +279,7 @@ class QueueEntry:
 
     async def _withdraw(self, claim: _Claim, wait_s: float | None = None) -> None:
         """End a claim and remove its key. A child process leaves the key of its parent alone."""
-        with self._lock:
+        with claim.lock:
             if self._claim is claim:
                 self._claim = None
             if claim.is_withdrawn:
@@ -326,7 +344,7 @@ class QueueEntry:
         await self._client._send(rpcs.TXN, txn.request, repeatable=True, writes=True)
 
     def _mark_removed(self, claim: _Claim) -> None:
-        with self._lock:
+        with claim.lock:
             claim.is_removed = True
             claim.changed.notify()
 

@@ -105,7 +105,7 @@ def test_nothing_is_held_after_the_event_loop_was_blocked(client, shared_server,
 
 
 @both_recipes
-@pytest.mark.parametrize("end", ["release", "revoke", "revoke by id"])
+@pytest.mark.parametrize("end", ["revoke", "revoke by id"])
 def test_nothing_is_held_or_awaited_after_its_lease_has_ended(client, recipe, end):
     lease = client.lease(TTL_S)
     owner, waiter = (getattr(client, recipe)(name, lease=lease) for name in ("free", "taken"))
@@ -118,6 +118,60 @@ def test_nothing_is_held_or_awaited_after_its_lease_has_ended(client, recipe, en
         assert not owner.is_held
         with pytest.raises(EtcdError, match="lease"):
             waiting.result()
+
+
+@both_recipes
+@pytest.mark.parametrize("end", ["time", "revoke", "revoke by id"])
+def test_a_released_lease_holds_locks_for_the_rest_of_its_ttl(client, clock, recipe, end):
+    lease = client.lease(TTL_S)
+    lease.release()
+    entry = getattr(client, recipe)("name", lease=lease)
+    assert enter(entry)
+    for _ in range(3):
+        clock.advance(TTL_S / 2)
+        client.keep_alive_once(lease)
+    entry.check()
+    ends = {
+        "time": lambda: clock.advance(TTL_S),
+        "revoke": lease.revoke,
+        "revoke by id": lambda: client.revoke(lease.id),
+    }
+    ends[end]()
+    assert not entry.is_held
+
+
+def test_a_wait_ends_with_the_ttl_of_a_released_lease(client, clock):
+    lease = client.lease(60)
+    waiter = client.lock("name", lease=lease)
+    with client.lock("name", ttl=TTL_S), ThreadPoolExecutor() as threads:
+        waiting = threads.submit(waiter.acquire, TIMEOUT_S)
+        eventually(lambda: waiter._claim and waiter._claim.watch)
+        lease.release()
+        clock.advance(60)
+        with pytest.raises(DeadlineExceeded):
+            waiting.result()
+
+
+@both_recipes
+def test_a_lost_owner_does_not_free_its_successor_with_the_same_lease(client, clock, recipe):
+    lease = client.lease(TTL_S)
+    old = getattr(client, recipe)("name", lease=lease)
+    assert enter(old)
+    clock.advance(TTL_S)
+    new = getattr(client, recipe)("name", lease=client.keep_alive(lease.id))
+    assert enter(new)
+    leave(old)
+    assert not enter(getattr(client, recipe)("name", ttl=TTL_S), 0.2)
+    assert (old.is_held, new.is_held) == (False, True)
+
+
+def test_a_new_lease_with_the_same_id_does_not_continue_the_old_one(client):
+    old = client.lease(TTL_S)
+    lock = client.lock("name", lease=old)
+    assert lock.acquire()
+    client.call(rpcs.LEASE_REVOKE, rpcs.LEASE_REVOKE.request(ID=old.id))
+    with client.lease(TTL_S, id=old.id) as new:
+        assert (lock.is_held, old.is_held, new.is_held) == (False, False, True)
 
 
 # Shared objects.

@@ -82,10 +82,10 @@ def test_response_to_an_earlier_renewal_does_not_confirm_a_later_one(stream, clo
     assert new.is_lost
 
 
-def test_released_lease_is_not_held_and_is_lost_after_its_ttl(stream, clock):
+def test_released_lease_is_held_and_is_lost_after_its_ttl(stream, clock):
     lease = add_lease(stream, clock)
     lease.release()
-    assert (lease.is_held, lease.is_lost) == (False, False)
+    assert (lease.is_held, lease.is_lost) == (True, False)
     clock.advance(TTL_S)
     assert lease.is_lost
 
