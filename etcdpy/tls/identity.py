@@ -8,6 +8,7 @@ address. All functions raise `BadCertificate` if they cannot read the certificat
 from __future__ import annotations
 
 import ipaddress
+import re
 import ssl
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +25,10 @@ if TYPE_CHECKING:
 
 COMMON_NAME_OID = b"\x55\x04\x03"
 DNS_NAME, IP_ADDRESS = 0x82, 0x87
+# A complete PEM block, except for a revocation list with another label than ours.
+_PEM_BLOCK = re.compile(rb"-----BEGIN (X509 CRL|(?![^-]*CRL)[^-]+)-----[^-]*-----END \1-----")
+# What remains of any other block, or of DER, which always has the tag of an object identifier.
+_UNREAD_LIST = re.compile(rb"--(?:BEGIN|END) |\x06")
 
 # A name without the differences that do not count: string types, case, and repeated spaces.
 NameKey = tuple[tuple[bytes, str], ...]
@@ -142,7 +147,11 @@ def _read_lists(path: Path) -> dict[NameKey, set[int]]:
     data = path.read_bytes()
     serials: dict[NameKey, set[int]] = {}
     try:
-        for one in der.decode_pem(data, "X509 CRL") or [data]:
+        blocks = der.decode_pem(data, "X509 CRL")
+        # To skip a list would let its certificates in. Without zero bytes, a part in UTF-16 is noticed too.
+        if blocks and _UNREAD_LIST.search(_PEM_BLOCK.sub(b"", data).replace(b"\0", b"")):
+            raise ValueError("a part of it is a damaged PEM block, or is in DER or UTF-16")
+        for one in blocks or [data]:
             revoked = [entry.serial_number for entry in x509.load_der_x509_crl(one)]
             serials.setdefault(_name_key(der.decode_list_issuer(one)), set()).update(revoked)
     except (ValueError, x509.InvalidVersion) as error:

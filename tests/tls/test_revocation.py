@@ -115,6 +115,24 @@ def test_all_lists_of_a_file_count_each_for_its_issuer(chain, kind):
     assert "has been revoked" in port.refusal(client)
 
 
+@pytest.mark.parametrize("form", ["cut", "lost dash", "other label", "UTF-16", "DER"])
+def test_a_list_that_cannot_be_read_is_not_skipped(chain, tmp_path, form):
+    first, second = chain.root.revoke().read_bytes(), chain.lower.revoke(chain.leaf).read_bytes()
+    unread = {
+        "cut": second[:14],
+        "lost dash": second[1:],
+        "other label": second.replace(b"X509 CRL", b"CRL"),
+        "UTF-16": second.decode().encode("utf-16"),
+        "DER": chain.lower.revoke(chain.leaf, der=True).read_bytes(),
+    }
+    path = tmp_path / "lists.pem"
+    path.write_bytes(b"------ Lists ------\n" + chain.leaf.cert.read_bytes() + first + second)
+    RevocationLists(path)
+    path.write_bytes(first + unread[form])
+    with pytest.raises(BadCertificate, match="not a revocation list"):
+        RevocationLists(path)
+
+
 def test_trusted_authorities_are_not_revoked_by_an_equal_serial_number(chain, kind):
     port = Port(kind, chain, chain.root, chain.upper, chain.lower)
     others = [Authority(chain.directory / "other", "other", chain.root, serial) for serial in (1, 3)]
