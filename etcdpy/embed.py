@@ -123,7 +123,7 @@ class Server:
         self.failed: asyncio.Future[Exception] = self._loop.create_future()
         loop = MemberLoop(self._loop)
         self._logins_pool = ThreadPoolExecutor(LOGIN_THREADS, "login")
-        databases = DatabaseFiles(config, bootstrap.layout(config).backend, loop.call_from_thread)
+        databases = DatabaseFiles(config, bootstrap.layout(config).backend, loop.call_from_thread, log)
         platform = Platform(
             loop=loop,
             clock=time.monotonic,

@@ -90,6 +90,7 @@ class Backend:
         self._frozen_batches = 0
         self.flushed_batches = 0
         """Number of batches on disk."""
+        self._observer: Callable[[Database], None] | None = None
         self._use(Database(path, map_bytes, sync=sync))
         try:
             self.consistent_index = self._stored_number(CONSISTENT_INDEX)
@@ -571,6 +572,11 @@ class Backend:
         """Return the number of rows of a bucket on disk, without unflushed changes."""
         return self._reader.entries(bucket)
 
+    def observe_file(self, observer: Callable[[Database], None]) -> None:
+        """Call `observer` with the current file: now, and after each flush and defragmentation."""
+        self._observer = observer
+        observer(self._database)
+
     def _use(self, database: Database) -> None:
         """Use this database from now on."""
         self._database = database
@@ -585,6 +591,8 @@ class Backend:
         self._read = self._reader.read
         # Every write that needs quota reads this size, so it is not read from LMDB each time.
         self.size_bytes = self._database.size_bytes
+        if self._observer is not None:
+            self._observer(self._database)
 
     def _stored_number(self, key: bytes) -> int:
         """Return a number in the META bucket, 0 if it is missing."""

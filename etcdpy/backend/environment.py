@@ -6,14 +6,23 @@ After a defragmentation the old file has no name, and stays open until its views
 
 import fcntl
 import os
+from collections.abc import Callable
 from pathlib import Path
 from threading import Lock
 from typing import Any, Final
 
 import lmdb
 
+from etcdpy.backend.address_space import fit_map
 from etcdpy.backend.buckets import NAMES, TAILS_NAME, Bucket
-from etcdpy.backend.errors import BackendCorrupt, BackendError, BackendFull, BackendLocked, translate
+from etcdpy.backend.errors import (
+    BackendCorrupt,
+    BackendError,
+    BackendFull,
+    BackendLocked,
+    is_out_of_address_space,
+    translate,
+)
 from etcdpy.backend.file_check import check_file
 from etcdpy.backend.reader import Reader
 from etcdpy.fsync import sync_path
@@ -47,7 +56,8 @@ class Database:
         if not path.exists() or not path.stat().st_size:
             create_file(path, sync=sync)
         self.path = path
-        self._lock_fd = lock_file(path)
+        self.descriptor = lock_file(path)
+        self.before_close: Callable[[], None] | None = None
         self._views = 0
         self._is_retired = False
         self._views_lock = Lock()  # views may be closed by the threads that read them
@@ -55,10 +65,10 @@ class Database:
             check_file(path)
             self.env = open_environment(path, map_bytes, sync=sync)
         except lmdb.Error as error:
-            os.close(self._lock_fd)
+            os.close(self.descriptor)
             raise translate(error, path) from error
         except BackendError:
-            os.close(self._lock_fd)
+            os.close(self.descriptor)
             raise
         self._is_open = True
         try:
@@ -75,6 +85,8 @@ class Database:
         if isinstance(translated, BackendCorrupt):
             return translated
         remedy = "Free some space" if isinstance(translated, BackendFull) else "Check the disk"
+        if is_out_of_address_space(error):
+            remedy = "Raise that limit"
         return type(translated)(
             f"{translated}. What was acknowledged is safe in the log. {remedy}, then restart this member."
         )
@@ -117,10 +129,19 @@ class Database:
 
     def close(self) -> None:
         """Close the file now. Open views become unusable."""
-        if self._is_open:
-            self._is_open = False
+        with self._views_lock:
+            was_open, self._is_open = self._is_open, False
+        if was_open:
+            if self.before_close is not None:
+                self.before_close()
             self.env.close()
-            os.close(self._lock_fd)
+            os.close(self.descriptor)
+
+    def while_open(self, action: Callable[[], None]) -> None:
+        """Run `action` unless the file is closed. No other thread closes it meanwhile."""
+        with self._views_lock:
+            if self._is_open:
+                action()
 
     def _view_closed(self) -> None:
         with self._views_lock:
@@ -188,6 +209,7 @@ def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environm
             raise BackendError(
                 f"cannot open {path}: py-lmdb was built with LMDB 1, but etcdpy needs LMDB 0.9"
             )
+    map_bytes = fit_map(path, map_bytes)
     while True:
         try:
             return lmdb.open(
@@ -198,7 +220,7 @@ def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environm
                 max_readers=READERS_MAX,
                 mode=0o600,
                 sync=sync,
-                readahead=True,
+                readahead=True,  # for the scans of tools; a member turns it off (warming.py)
                 **engine,
             )
         except lmdb.MemoryError:

@@ -11,6 +11,8 @@ from typing import Final
 
 import lmdb
 
+from etcdpy.memory import address_limit_bytes
+
 # If a write fails with less free space than this, the disk is reported as full: one batch may be as large.
 FREE_BYTES_MIN: Final = 64 << 20
 
@@ -58,12 +60,19 @@ def translate(error: lmdb.Error, path: Path) -> BackendError:
     """Turn an exception of LMDB into a `BackendError`."""
     if isinstance(error, _DAMAGED):
         return damaged(path, str(error))
+    if is_out_of_address_space(error):
+        return BackendFull(f"{path} does not fit into the limit of address space, ulimit -v ({error})")
     # After a partial write, LMDB reports an input/output error.
     if isinstance(error, _FULL):
         return BackendFull(f"{path.parent}: no space for the database ({error})")
     if not _has_free_space(path.parent):
         return BackendFull(f"{path.parent}: no space for the database (no space left on device)")
     return BackendError(f"{path}: {error}")
+
+
+def is_out_of_address_space(error: lmdb.Error) -> bool:
+    """Return whether the map is full because `ulimit -v` has made it small."""
+    return isinstance(error, lmdb.MapFullError) and address_limit_bytes() is not None
 
 
 @contextmanager

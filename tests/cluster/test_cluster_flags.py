@@ -13,7 +13,7 @@ import lmdb
 import pytest
 
 from etcdpy import embed
-from etcdpy.backend.memory_lock import find_mappings
+from etcdpy.backend.mapping import find_mappings
 from etcdpy.cluster.urls import Url
 from etcdpy.config.settings import Config
 from etcdpy.lease import LeaseNotFound

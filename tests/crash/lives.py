@@ -318,7 +318,7 @@ class Install(Scenario):
     def run(self, directory: Path, acknowledge: Callable[[int], None]) -> None:
         """Do the same steps as the peer port, the raft loop and the runtime."""
         config = configuration(directory)
-        databases = DatabaseFiles(config, bootstrap.layout(config).backend, lambda _: None)
+        databases = DatabaseFiles(config, bootstrap.layout(config).backend, lambda _: None, Logger.silent())
         platform: Any = SimpleNamespace(
             files=wal.RealFiles(),
             databases=databases,

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.http2 import ErrorCode
+from etcdpy.memory import memory_bytes
 from etcdpy.rpc.grpc.errors import RpcError
 from etcdpy.rpc.grpc.http2_calls import TOO_MANY_REQUEST_BYTES, TOO_MANY_RESPONSE_BYTES
 from etcdpy.rpc.grpc.message_reader import STEP_INPUT_BYTES, STEP_OUTPUT_BYTES, MessageReader
 from etcdpy.rpc.grpc.router import Kind
 from etcdpy.rpc.port.connection import TURN_FRAMES_MAX, TURN_RESPONSE_BYTES_MAX
-from etcdpy.rpc.port.memory import memory_bytes
 from etcdpy.rpc.port.tls_transport import EMPTY_RECORDS_MAX
 from tests.http2 import wire
 from tests.rpc.grpc_wire import PATH, MemoryClient, pack_message, router_of

@@ -15,9 +15,9 @@ from etcdpy.http1.listening import close_listeners, existing_addresses, start_li
 from etcdpy.http1.server import HttpServer
 from etcdpy.http2 import Limits
 from etcdpy.logs.logger import duration_text
+from etcdpy.memory import memory_bytes
 from etcdpy.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.rpc.port.connection import Connection, ServedProtocols
-from etcdpy.rpc.port.memory import memory_bytes
 from etcdpy.rpc.port.port import Port, PortLimits
 from etcdpy.rpc.port.scheme_detection import UndecidedConnection
 from etcdpy.rpc.port.timer_wheel import TimerWheel

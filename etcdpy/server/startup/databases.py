@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 from etcdpy.backend import Backend
-from etcdpy.backend.memory_lock import lock_in_memory
+from etcdpy.backend.residency import Residency
+from etcdpy.memory import memory_bytes
 from etcdpy.server.snapshots import ReceivedDatabases
 
 if TYPE_CHECKING:
@@ -14,8 +15,12 @@ if TYPE_CHECKING:
 
     from etcdpy.backend.metrics import BackendMetrics
     from etcdpy.config.settings import Config
+    from etcdpy.logs.logger import Logger
 
     CallSoon = Callable[[Callable[[], None]], None]
+
+# So long does a start wait for a cold file to be read. The rest is read while the member serves.
+WARMING_S_MAX = 5.0
 
 
 class Databases(Protocol):
@@ -52,10 +57,13 @@ class DatabaseFiles:
         call_soon: schedules a callback on the event loop, from any thread.
     """
 
-    def __init__(self, config: Config, path: Path, call_soon: CallSoon) -> None:
+    def __init__(self, config: Config, path: Path, call_soon: CallSoon, log: Logger) -> None:
         self._config = config
         self.path = path
         self._call_soon = call_soon
+        self._log = log
+        self._is_starting = True
+        self._residency = Residency(memory_bytes() // 2, self._handle_lock_error, lock=config.memory_mlock)
         self.received = ReceivedDatabases(path.parent)
 
     @property
@@ -72,13 +80,21 @@ class DatabaseFiles:
             sync=not config.unsafe_no_fsync,
             metrics=metrics,
         )
-        if config.memory_mlock:
-            try:
-                lock_in_memory(self.path)
-            except OSError:
-                backend.abandon()
-                raise
+        try:
+            backend.observe_file(self._residency.follow)
+        except OSError:
+            backend.abandon()
+            raise
+        if self._is_starting:
+            self._is_starting = False
+            self._residency.wait_until_warm(WARMING_S_MAX)
         return backend
+
+    def _handle_lock_error(self, error: OSError) -> None:
+        """Refuse the start. A running member continues, because the lock only saves time."""
+        if self._is_starting:
+            raise error
+        self._log.warn("database is not completely locked in memory", error=str(error))
 
     def install(self, index: int) -> None:
         self.received.install(index, self.path)

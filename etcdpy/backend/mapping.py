@@ -1,0 +1,71 @@
+"""System calls on LMDB's memory map of a file: locking it in memory, and read-ahead.
+
+py-lmdb has no functions for this and does not report the address, so it is found in `/proc/self/maps`.
+"""
+
+import ctypes
+import mmap
+import os
+from pathlib import Path
+from typing import Final
+
+MLOCK_ONFAULT: Final = 1
+
+
+class Mapping:
+    """The map of an open database. It must not be used after the database is closed.
+
+    Raises:
+        OSError: the map cannot be found, for example on another system than Linux.
+    """
+
+    def __init__(self, path: Path) -> None:
+        ranges = find_mappings(path)
+        if not ranges:
+            raise OSError(f"{path} is not in /proc/self/maps")
+        self._libc = ctypes.CDLL(None, use_errno=True)
+        self._path = path
+        self._start, self._end = ranges[0]
+        self._locked_bytes = 0
+
+    def set_read_ahead(self, *, is_enabled: bool) -> None:
+        """Set whether a page fault also reads the pages around it."""
+        advice = mmap.MADV_NORMAL if is_enabled else mmap.MADV_RANDOM
+        self._libc.madvise(ctypes.c_void_p(self._start), ctypes.c_size_t(self._end - self._start), advice)
+
+    def lock(self, size_bytes: int) -> None:
+        """Keep each page of the first `size_bytes` in memory from its first use.
+
+        The kernel charges the whole range to `ulimit -l`, so the space for growth is not locked.
+
+        Raises:
+            OSError: the memory cannot be locked, mostly because of that limit.
+        """
+        if size_bytes <= self._locked_bytes:
+            return
+        start, length = self._start + self._locked_bytes, size_bytes - self._locked_bytes
+        if self._libc.mlock2(ctypes.c_void_p(start), ctypes.c_size_t(length), MLOCK_ONFAULT):
+            number = ctypes.get_errno()
+            raise OSError(
+                number,
+                f"cannot lock {self._path} in memory: {os.strerror(number)}. The limit of locked memory "
+                f"(ulimit -l, or LimitMEMLOCK of systemd) must be above its size, {size_bytes >> 10} KiB",
+            )
+        self._locked_bytes = size_bytes
+
+    def unlock(self) -> None:
+        if self._locked_bytes:
+            self._libc.munlock(ctypes.c_void_p(self._start), ctypes.c_size_t(self._locked_bytes))
+            self._locked_bytes = 0
+
+
+def find_mappings(path: Path) -> list[tuple[int, int]]:
+    """Return the address ranges at which this process has mapped the file."""
+    real = os.fsencode(path.resolve())
+    found = []
+    for line in Path("/proc/self/maps").read_bytes().splitlines():
+        fields = line.split(maxsplit=5)
+        if len(fields) == 6 and fields[5] == real:
+            start, _, end = fields[0].partition(b"-")
+            found.append((int(start, 16), int(end, 16)))
+    return found

@@ -1,0 +1,85 @@
+"""Finds out how much memory and address space this process may use."""
+
+from __future__ import annotations
+
+import os
+import resource
+from pathlib import Path, PurePosixPath
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_V1, _V2 = "cgroup", "cgroup2"
+_USUAL_MOUNTS = {_V1: "/sys/fs/cgroup/memory", _V2: "/sys/fs/cgroup"}
+# Above `memory.high` the kernel throttles a process until it hardly runs.
+_LIMIT_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
+# In `memory.stat` of version 1. It includes the parents that a container cannot see.
+_INHERITED_LIMIT = "hierarchical_memory_limit "
+
+
+def memory_bytes() -> int:
+    """Return the smallest of the machine's memory, the limits of the control groups (container or systemd
+    unit), `ulimit -d`, and a third of `ulimit -v`, whose rest is for the maps of the database.
+    """
+    limits = [os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"), *cgroup_limits(Path("/"))]
+    data, _ = resource.getrlimit(resource.RLIMIT_DATA)
+    if data != resource.RLIM_INFINITY:
+        limits.append(data)
+    if (addresses := address_limit_bytes()) is not None:
+        limits.append(addresses // 3)
+    return min(limits)
+
+
+def address_limit_bytes() -> int | None:
+    """Return `ulimit -v`, or None if there is no limit."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_AS)
+    return None if limit == resource.RLIM_INFINITY else limit
+
+
+def address_used_bytes() -> int:
+    """Return the address space that this process uses, or 0 on a system without `/proc`."""
+    pages = _read_lines(Path("/proc/self/statm"))
+    return int(pages[0].split()[0]) * os.sysconf("SC_PAGE_SIZE") if pages else 0
+
+
+def cgroup_limits(root: Path) -> Iterator[int]:
+    """Yield the memory limits of this process's control groups and of their parents.
+
+    Args:
+        root: the directory that contains `proc` and `sys`.
+    """
+    for directory in _group_directories(root):
+        texts = [line for name in _LIMIT_FILES for line in _read_lines(directory / name)]
+        statistics = _read_lines(directory / "memory.stat")
+        texts += [line.split()[-1] for line in statistics if line.startswith(_INHERITED_LIMIT)]
+        yield from (int(text) for text in texts if text.isdigit())
+
+
+def _group_directories(root: Path) -> Iterator[Path]:
+    for line in _read_lines(root / "proc/self/cgroup"):
+        controllers, _, name = line.partition(":")[2].partition(":")
+        group = PurePosixPath(name)
+        if (controllers and "memory" not in controllers.split(",")) or ".." in group.parts:
+            continue
+        for top, mount_point in _mounts(root, _V1 if controllers else _V2):
+            if group.is_relative_to(top):
+                below = group.relative_to(top)
+                yield from (root / mount_point.lstrip("/") / one for one in (below, *below.parents))
+
+
+def _mounts(root: Path, version: str) -> Iterator[tuple[str, str]]:
+    """Yield the top group and the mount point of each mount. A container mounts only its own group."""
+    yield "/", _USUAL_MOUNTS[version]
+    for line in _read_lines(root / "proc/self/mountinfo"):
+        mount, _, file_system = line.partition(" - ")
+        if file_system.startswith(version + " ") and (version == _V2 or "memory" in file_system):
+            top, mount_point = mount.split(" ")[3:5]
+            yield top, mount_point
+
+
+def _read_lines(path: Path) -> list[str]:
+    try:
+        return os.fsdecode(path.read_bytes()).splitlines()
+    except OSError:
+        return []

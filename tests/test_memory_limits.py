@@ -1,0 +1,105 @@
+"""Limits of memory and address space: control groups and `ulimit -v`."""
+
+import resource
+
+import pytest
+
+from etcdpy import memory
+from etcdpy.backend import Backend, BackendError, Bucket, address_space
+
+MIB = 1 << 20
+LIMIT = str(512 * MIB)
+NO_V1_LIMIT = "9223372036854771712"
+LAYOUTS = {
+    "v2": ("0::/", "", {"memory.max": LIMIT}),
+    "v2, parent": ("0::/a/b", "", {"a/memory.max": LIMIT, "a/b/memory.max": "max"}),
+    "v2, throttled": ("0::/a", "", {"a/memory.max": "max", "a/memory.high": LIMIT}),
+    "v1": ("4:memory:/\n0::/", "", {"memory/memory.limit_in_bytes": LIMIT}),
+    "v1, parent": (
+        "5:cpu:/c\n4:memory:/a/b:c",
+        "",
+        {
+            "memory/a/memory.limit_in_bytes": LIMIT,
+            "memory/a/b:c/memory.limit_in_bytes": NO_V1_LIMIT,
+            "memory/c/memory.limit_in_bytes": "1",
+        },
+    ),
+    "v1, container": ("4:memory:/docker/1", "", {"memory/memory.limit_in_bytes": LIMIT}),
+    "v1, hidden parent": (
+        "4:memory:/pod/1",
+        "",
+        {"memory/memory.stat": f"cache 1\nhierarchical_memory_limit {LIMIT}"},
+    ),
+    "v1, other mount": (
+        "4:cpu,memory:/docker/1/a",
+        "30 20 0:25 /docker/1 /sys/fs/cgroup/both rw shared:9 - cgroup cgroup rw,cpu,memory",
+        {"both/a/memory.limit_in_bytes": LIMIT},
+    ),
+}
+
+
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_the_limit_of_a_control_group_is_found(tmp_path, layout):
+    groups, mounts, limits = LAYOUTS[layout]
+    files = {f"sys/fs/cgroup/{name}": text for name, text in limits.items()}
+    for name, text in {**files, "proc/self/cgroup": groups, "proc/self/mountinfo": mounts}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text + "\n")
+    assert min(memory.cgroup_limits(tmp_path)) == 512 * MIB
+
+
+def test_a_system_without_control_groups_has_no_limit(tmp_path):
+    assert list(memory.cgroup_limits(tmp_path)) == []
+
+
+@pytest.fixture
+def limit_addresses(monkeypatch):
+    """Return a function that pretends a limit, and how much of it is in use."""
+    real = resource.getrlimit
+
+    def limit(limit_mib, used_mib):
+        limits = (limit_mib * MIB, limit_mib * MIB)
+        monkeypatch.setattr(
+            resource, "getrlimit", lambda kind: limits if kind == resource.RLIMIT_AS else real(kind)
+        )
+        statm = [str(used_mib * MIB // resource.getpagesize())]
+        monkeypatch.setattr(memory, "_read_lines", lambda _: statm)
+
+    return limit
+
+
+@pytest.mark.parametrize("limit_mib", [1024, 2048, 4200, 4400, 8192, 66_000])
+def test_two_maps_leave_room_for_the_process(tmp_path, limit_addresses, limit_mib):
+    limit_addresses(limit_mib, 200)
+    size_mib = address_space.fit_map(tmp_path / "db", 1 << 40) // MIB
+    assert size_mib >= limit_mib // 8
+    assert limit_mib - 2 * size_mib >= 640 + size_mib
+
+
+def test_a_file_that_is_larger_than_its_share_can_still_grow(tmp_path, limit_addresses):
+    with (tmp_path / "db").open("wb") as file:
+        file.truncate(1000 * MIB)
+    limit_addresses(2048, 200)
+    assert address_space.fit_map(tmp_path / "db", 1 << 40) > 1500 * MIB
+
+
+def test_too_little_address_space_is_named_and_fails_only_the_defragmentation(tmp_path, limit_addresses):
+    backend = Backend.open(tmp_path / "db")
+    limit_addresses(300, 200)
+    with pytest.raises(BackendError, match=r"300 MiB.*ulimit -v"):
+        Backend.open(tmp_path / "other")
+    errors = []
+    backend.defragment(errors.append)
+    assert "ulimit -v" in str(errors[0])
+    backend.put(Bucket.KEY, b"a", b"1")
+    backend.flush_sync()
+    backend.close()
+
+
+def test_a_full_map_names_the_limit(tmp_path, limit_addresses):
+    limit_addresses(4096, 200)
+    backend = Backend.open(tmp_path / "db", map_bytes=1 << 18)
+    backend.put(Bucket.KEY, b"big", bytes(1 << 19))
+    with pytest.raises(BackendError, match=r"ulimit -v.*Raise that limit"):
+        backend.flush_sync()
+    backend.close()
