@@ -72,6 +72,26 @@ groups:
         A commit of the database takes {{ $value | humanizeDuration }} on {{ $labels.instance }} (99th percentile).
         The disk is too slow, or others use it.
 
+  - alert: EtcdEventLoopDelayed
+    expr: histogram_quantile(0.99, rate(etcdpy_event_loop_delay_seconds_bucket[5m])) > 0.1
+    for: 10m
+    labels:
+      severity: warning
+    annotations:
+      description: >-
+        The event loop of {{ $labels.instance }} is {{ $value | humanizeDuration }} late (99th percentile).
+        Heartbeats, renewals and all requests wait as long. The log line "event loop was blocked" names the work.
+
+  - alert: EtcdBacklogPersists
+    expr: min_over_time(etcdpy_scheduler_backlog[5m]) > 1000 and deriv(etcdpy_scheduler_backlog[5m]) >= 0
+    for: 10m
+    labels:
+      severity: warning
+    annotations:
+      description: >-
+        At least {{ $value | humanize }} items of the kind {{ $labels.kind }} wait on {{ $labels.instance }},
+        and their number does not fall. The member gets more of this work than it can do.
+
   - alert: EtcdSlowPeer
     expr: histogram_quantile(0.99, rate(etcd_network_peer_round_trip_time_seconds_bucket[5m])) > 0.15
     for: 10m

@@ -20,6 +20,10 @@ tests:
   - {series: 'etcd_network_peer_round_trip_time_seconds_bucket{job="etcd", instance="a", To="2", le="+Inf"}', values: 0+2x60}
   - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", instance="a"}', values: 80x60}
   - {series: 'etcd_server_quota_backend_bytes{job="etcd", instance="a"}', values: 100x60}
+  - {series: 'etcdpy_event_loop_delay_seconds_bucket{job="etcd", instance="a", le="0.064"}', values: 0+599x60}
+  - {series: 'etcdpy_event_loop_delay_seconds_bucket{job="etcd", instance="a", le="+Inf"}', values: 0+600x60}
+  # A long compaction that makes progress.
+  - {series: 'etcdpy_scheduler_backlog{job="etcd", instance="a", kind="compaction"}', values: 900000-10000x60}
   # A disarmed alarm in etcd.
   - {series: 'etcd_debugging_server_alarms{job="etcd", instance="a", server_id="1", alarm_type="NOSPACE"}', values: 0x60}
   - {series: 'process_open_fds{job="etcd", instance="a"}', values: 100x60}
@@ -49,6 +53,10 @@ tests:
   - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", instance="a"}', values: 95x60}
   - {series: 'etcd_server_quota_backend_bytes{job="etcd", instance="a"}', values: 100x60}
   - {series: 'etcd_debugging_server_alarms{job="etcd", instance="a", server_id="1", alarm_type="NOSPACE"}', values: 1x60}
+  - {series: 'etcdpy_event_loop_delay_seconds_bucket{job="etcd", instance="a", le="0.128"}', values: 0+500x60}
+  - {series: 'etcdpy_event_loop_delay_seconds_bucket{job="etcd", instance="a", le="0.256"}', values: 0+600x60}
+  - {series: 'etcdpy_event_loop_delay_seconds_bucket{job="etcd", instance="a", le="+Inf"}', values: 0+600x60}
+  - {series: 'etcdpy_scheduler_backlog{job="etcd", instance="a", kind="watches"}', values: 2000+10x60}
   - {series: 'process_open_fds{job="etcd", instance="a"}', values: 900x60}
   - {series: 'process_max_fds{job="etcd", instance="a"}', values: 1000x60}
   - {series: 'certmanager_certificate_expiration_timestamp_seconds{name="etcd-member"}', values: 86400x70}
@@ -57,7 +65,9 @@ tests:
     eval_time: 60m
     exp_samples:
     - {labels: '{alertname="EtcdAlarm"}', value: 1}
+    - {labels: '{alertname="EtcdBacklogPersists"}', value: 1}
     - {labels: '{alertname="EtcdCertificateExpires"}', value: 1}
+    - {labels: '{alertname="EtcdEventLoopDelayed"}', value: 1}
     - {labels: '{alertname="EtcdFewFileDescriptors"}', value: 1}
     - {labels: '{alertname="EtcdLeaderChangesOften"}', value: 1}
     - {labels: '{alertname="EtcdMemberDown"}', value: 2}

@@ -35,16 +35,21 @@ class Scrape:
 
 
 def scrape(endpoint: str) -> Scrape:
-    """Read the metrics of a server. A line that Prometheus could not parse raises an `AssertionError`."""
+    """Read the metrics of a server."""
+    return parse(fetch(endpoint, "/metrics").text)
+
+
+def parse(text: str) -> Scrape:
+    """Parse a page of metrics. A line that Prometheus could not parse raises an `AssertionError`."""
     page = Scrape()
-    for line in fetch(endpoint, "/metrics").text.splitlines():
+    for line in text.splitlines():
         if line.startswith("# TYPE "):
             _, _, name, kind = line.split()
             assert name not in page.types, f"two metrics are named {name}"
             page.types[name] = kind
         elif line.startswith("# HELP "):
-            _, _, name, text = line.split(" ", 3)
-            page.helps[name] = text
+            _, _, name, help_text = line.split(" ", 3)
+            page.helps[name] = help_text
         elif not line.startswith("#"):
             sample = _SAMPLE.match(line)
             assert sample is not None, f"not a sample: {line}"
