@@ -48,6 +48,12 @@ type settings struct {
 	skip        int
 	rate        int
 	samples     string
+	batch       int
+	lease       int64
+	ttl         int64
+	probes      string
+	renewers    int
+	user        string
 }
 
 // outcome is the result of a run. Times are in milliseconds.
@@ -71,7 +77,7 @@ type operation func(ctx context.Context, client *clientv3.Client, n int) error
 func main() {
 	s := settings{}
 	flag.StringVar(&s.endpoint, "endpoint", "127.0.0.1:2379", "host:port of the server, or https://host:port, whose certificate is not verified")
-	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill or watch; of Kubernetes: stream, pages, update, replace, fresh or apiserver")
+	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill or watch; of Kubernetes: stream, pages, update, replace, fresh or apiserver; for incidents: batch, grant, role, user or standby")
 	flag.IntVar(&s.connections, "connections", 10, "client connections")
 	flag.IntVar(&s.callers, "callers", 100, "concurrent calls")
 	flag.IntVar(&s.count, "count", 10000, "total number of calls; for watch: of puts")
@@ -87,8 +93,18 @@ func main() {
 	flag.IntVar(&s.skip, "skip", 0, "number of random keys to skip, because an earlier run has used them")
 	flag.IntVar(&s.rate, "rate", 0, "calls per second; 0: no limit")
 	flag.StringVar(&s.samples, "samples", "", "file for one line per call: scheduled start (ns since 1970) and latency (ns)")
+	flag.IntVar(&s.batch, "batch", 128, "for -op batch: puts in each Txn")
+	flag.Int64Var(&s.lease, "lease", 0, "for -op batch: lease of the keys")
+	flag.Int64Var(&s.ttl, "ttl", leaseSeconds, "for -op grant and standby: seconds to live of a lease")
+	flag.StringVar(&s.probes, "probes", "read", "for -op standby, at each of several endpoints: livez, read, put, grant, ttl or renew, with commas")
+	flag.IntVar(&s.renewers, "renewers", 0, "for -op standby: leases that are renewed three times per TTL; 0: one at each endpoint, continuously")
+	flag.StringVar(&s.user, "user", "", "name:password")
 	flag.Parse()
 
+	if s.operation == "standby" {
+		standBy(s)
+		return
+	}
 	clients := connect(s)
 	var result outcome
 	if s.operation == "watch" {
@@ -110,6 +126,7 @@ func connect(s settings) []*clientv3.Client {
 	if strings.HasPrefix(s.endpoint, "https://") {
 		secure = &tls.Config{InsecureSkipVerify: true}
 	}
+	name, password, _ := strings.Cut(s.user, ":")
 	clients := make([]*clientv3.Client, s.connections)
 	for i := range clients {
 		client, err := clientv3.New(clientv3.Config{
@@ -117,6 +134,8 @@ func connect(s settings) []*clientv3.Client {
 			DialTimeout:        10 * time.Second,
 			MaxCallRecvMsgSize: 1 << 30,
 			TLS:                secure,
+			Username:           name,
+			Password:           password,
 		})
 		stopOn(err)
 		clients[i] = client
@@ -140,6 +159,9 @@ func (s settings) randomKey() func(n int) string {
 
 // prepare returns the operation that -op names.
 func prepare(s settings, first *clientv3.Client) operation {
+	if fill := fillOperation(s); fill != nil {
+		return fill
+	}
 	value := strings.Repeat("v", s.valueBytes)
 	drawn := s.randomKey()
 	switch s.operation {

@@ -1,0 +1,1 @@
+"""Incidents on three members of etcdpy and of etcd, and what other clients suffer during them."""
