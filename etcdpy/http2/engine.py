@@ -582,7 +582,7 @@ class Engine(Sender):
         self._received_bytes += length
         if self._received_bytes >= self._connection_window_step:
             self._return_connection_window()
-        self._streams[stream_id] = Stream(_HALF_CLOSED_REMOTE, window, None)
+        self._streams[stream_id] = Stream(_HALF_CLOSED_REMOTE, window, None, self._now)
         self._deliver_request(stream_id, headers, data[body_start:body_end])
         return True
 
@@ -613,7 +613,7 @@ class Engine(Sender):
             self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "content-length without content")
         else:
             state = _HALF_CLOSED_REMOTE if ended else _OPEN
-            self._streams[stream_id] = Stream(state, self._peer_window_initial, content_bytes)
+            self._streams[stream_id] = Stream(state, self._peer_window_initial, content_bytes, self._now)
             self._deliver_headers(stream_id, headers, bool(ended))
 
     def _decode_request(self, stream_id: int, block: bytes) -> RequestHeaders | None:
@@ -681,9 +681,7 @@ class Engine(Sender):
         if stream is None:
             self._accepts(RST_STREAM, stream_id, None)
             return
-        # Not counted: a reset after the response has started and everything queued was read. Clients end
-        # streams this way that the server would keep open; etcd's do so after each renewal of a lease.
-        if (stream.queued_bytes or not stream.has_sent_headers) and not self._peer_resets.take(self._now):
+        if stream.is_reset_wasteful(self._now) and not self._peer_resets.take(self._now):
             raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many requests were given up")
         self._drop_stream(stream_id, State.RESET_BY_PEER, int.from_bytes(data[start:end], "big"))
 

@@ -70,8 +70,8 @@ class Limits:
     # Floods: burst and refill per second.
     peer_resets_burst: int = 1000
     peer_resets_per_second: float = 100.0
-    """RST_STREAM before the response has started (rapid reset, CVE-2023-44487). A thousand callers may cancel
-    at the same moment."""
+    """RST_STREAM soon after the request, before the response has started (rapid reset, CVE-2023-44487). A
+    thousand callers may cancel at the same moment."""
     our_resets_burst: int = 200
     our_resets_per_second: float = 20.0
     """Stream errors caused by the peer, refusals included (MadeYouReset, CVE-2025-8671). Honest clients cause

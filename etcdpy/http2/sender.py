@@ -56,6 +56,10 @@ class ChunkedParts:
         return b"".join(self._parts[start : self._position])
 
 
+# A request that is reset later has timed out. `Limits.streams_max` bounds the rate of such resets.
+RAPID_RESET_S: Final = 0.25
+
+
 class Stream:
     """A stream in state OPEN or HALF_CLOSED_REMOTE: its windows and its queued response."""
 
@@ -66,6 +70,7 @@ class Stream:
         "is_paused",
         "is_ready",
         "is_response_complete",
+        "opened_at",
         "queue",
         "queued_bytes",
         "received_bytes",
@@ -74,8 +79,9 @@ class Stream:
         "trailers",
     )
 
-    def __init__(self, state: State, send_window: int, content_bytes_left: int | None) -> None:
+    def __init__(self, state: State, send_window: int, content_bytes_left: int | None, now: float) -> None:
         self.state = state
+        self.opened_at = now
         self.send_window = send_window
         self.content_bytes_left = content_bytes_left
         """Bytes still expected according to `content-length`; None without that header."""
@@ -95,6 +101,16 @@ class Stream:
         """The stream is in `Sender._ready`."""
         self.is_choked = False
         """More than `Limits.writable_bytes` are queued; `on_writable` will be called."""
+
+    def is_reset_wasteful(self, now: float) -> bool:
+        """Whether a reset by the peer counts towards `Limits.peer_resets_burst`.
+
+        It does not after the peer has read the response so far: etcd's clients end a stream this way after
+        each renewal. Nor does it after a long wait: without a quorum, all calls of a client time out.
+        """
+        if self.queued_bytes:
+            return True
+        return not self.has_sent_headers and now - self.opened_at < RAPID_RESET_S
 
 
 class Sender(ABC):

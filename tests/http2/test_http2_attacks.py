@@ -76,6 +76,18 @@ def test_rapid_reset_in_one_read_is_limited() -> None:
     assert len(client.headers) <= Limits().peer_resets_burst + 1
 
 
+def test_all_requests_of_a_connection_may_time_out_again_and_again() -> None:
+    """Clients cancel all their calls while a cluster has no quorum. Their watches must survive that."""
+    client = Client()
+    streams = Limits().streams_max
+    for first in (1, 2 * streams + 1):
+        stream_ids = range(first, first + 2 * streams, 2)
+        client.send(*(request(stream_id, end=True) for stream_id in stream_ids))
+        client.now += 0.5
+        client.send(*map(reset, stream_ids))
+    check_still_open(client)
+
+
 def test_occasional_resets_are_allowed() -> None:
     client = Client(respond=True)
     for number in range(20_000):
