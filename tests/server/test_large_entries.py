@@ -102,6 +102,19 @@ def test_writes_wait_while_the_member_is_behind(monkeypatch):
     assert [type(results[0].error) for results in puts] == [type(None)] * 20 + [TooManyRequests] * 5
 
 
+@pytest.mark.parametrize(
+    ("count", "value_bytes"), [(80, 1_500_000), pytest.param(50_000, 1024, marks=pytest.mark.slow)]
+)
+def test_the_largest_honest_load_of_writes_may_wait(monkeypatch, count, value_bytes):
+    cluster, leader = filled()
+    monkeypatch.setattr(member_module, "UNAPPLIED_ENTRIES_MAX", 0)
+    start_delete(cluster, leader)
+    request, results = pb.PutRequest(key=b"key", value=bytes(value_bytes)).SerializeToString(), []
+    for _ in range(count):
+        leader.member.propose("put", request, results.append)
+    assert results == []
+
+
 def test_a_write_that_has_waited_for_its_whole_timeout_is_never_applied(monkeypatch):
     cluster = ThreeMembers()
     leader = cluster.elect()
