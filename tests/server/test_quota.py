@@ -1,7 +1,9 @@
 """The space quota estimates sizes as etcd does and refuses requests that do not fit."""
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.apply.lenient_decoder import decode_lenient
 from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT, Quota, estimate_size
+from etcdpy.wire.protobuf import encode_varint
 
 
 def test_sizes_are_estimated_as_in_etcd() -> None:
@@ -48,3 +50,13 @@ def test_size_is_looked_up_again_before_a_request_is_refused() -> None:
     quota = Quota(1000, lambda: sizes[0])
     sizes[0] = 100
     assert quota.fits(pb.PutRequest(key=b"k"))
+
+
+def test_size_of_a_txn_that_is_deeper_than_the_stack() -> None:
+    put = pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest(key=b"k"))]).SerializeToString()
+    data = put
+    for _ in range(3000):
+        operation = b"\x22" + encode_varint(len(data)) + data  # RequestOp.request_txn
+        data = put + b"\x12" + encode_varint(len(operation)) + operation  # TxnRequest.success
+    assert estimate_size(decode_lenient(pb.TxnRequest, data)) == 3001 * 257
+    assert estimate_size(decode_lenient(pb.PutRequest, pb.PutRequest(key=b"k").SerializeToString())) == 257

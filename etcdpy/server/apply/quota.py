@@ -6,13 +6,14 @@ release, because the NOSPACE alarm that one member raises stops the whole cluste
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
-from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.fast_requests import SimplePut, SimpleTxn
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from etcdpy.proto import rpc_pb2 as pb
 
     SizedRequest = pb.PutRequest | pb.TxnRequest | pb.LeaseGrantRequest | SimplePut | SimpleTxn
 
@@ -60,10 +61,11 @@ def estimate_size(request: SizedRequest) -> int:
     if isinstance(request, SimpleTxn):
         sides = (request.success, request.failure)
         return max(estimate_size(side) if isinstance(side, SimplePut) else 0 for side in sides)
-    if isinstance(request, pb.PutRequest):
-        return _put_size(request)
-    if isinstance(request, pb.TxnRequest):
-        return _txn_size(request)
+    name = request.DESCRIPTOR.name  # a `LenientMessage` is no instance of its type
+    if name == "PutRequest":
+        return _put_size(cast("pb.PutRequest", request))
+    if name == "TxnRequest":
+        return _txn_size(cast("pb.TxnRequest", request))
     return LEASE_OVERHEAD_BYTES
 
 
@@ -72,15 +74,21 @@ def _put_size(request: pb.PutRequest) -> int:
 
 
 def _txn_size(request: pb.TxnRequest) -> int:
-    """Return the size of the larger branch, with its nested transactions."""
-    return max(_branch_size(request.success), _branch_size(request.failure))
-
-
-def _branch_size(operations: object) -> int:
-    size = 0
-    for operation in operations:  # type: ignore[attr-defined]  # protobuf's repeated container
-        if operation.HasField("request_put"):
-            size += _put_size(operation.request_put)
-        elif operation.HasField("request_txn"):
-            size += _txn_size(operation.request_txn)
-    return size
+    """Return the size of the larger branch, with its nested Txns. They may be deeper than Python's stack."""
+    # Each Txn has two places in `sizes`, one for each branch. `owners` has the place of the branch around it.
+    txns, owners = [request], [0]
+    sizes: list[int] = []
+    while len(sizes) < 2 * len(txns):
+        txn = txns[len(sizes) // 2]
+        for operations in (txn.success, txn.failure):
+            size = 0
+            for operation in operations:
+                if operation.HasField("request_put"):
+                    size += _put_size(operation.request_put)
+                elif operation.HasField("request_txn"):
+                    txns.append(operation.request_txn)
+                    owners.append(len(sizes))
+            sizes.append(size)
+    for number in range(len(txns) - 1, 0, -1):
+        sizes[owners[number]] += max(sizes[2 * number], sizes[2 * number + 1])
+    return max(sizes[0], sizes[1])
