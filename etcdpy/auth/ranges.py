@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from etcdpy.auth.inverted_ranges import PermissionTree
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
 TO_THE_END = b"\0"
 
@@ -34,16 +34,20 @@ def is_valid_range(key: bytes, range_end: bytes) -> bool:
 
 
 class KeyRanges:
-    """A union of ranges, stored as sorted disjoint intervals for lookup by bisection."""
+    """A union of ranges, stored as sorted disjoint intervals for lookup by bisection.
 
-    __slots__ = ("_ends", "_ranges", "_starts", "_tree")
+    Other unions may be among the ranges. They are not copied, so that many users can share a large role.
+    """
 
-    def __init__(self, ranges: Iterable[tuple[bytes, bytes]]) -> None:
-        self._ranges = [(key, _end_of(key, range_end)) for key, range_end in ranges]
+    __slots__ = ("_ends", "_ranges", "_shared", "_starts", "_tree")
+
+    def __init__(self, ranges: Iterable[tuple[bytes, bytes] | KeyRanges]) -> None:
+        self._ranges = [one if isinstance(one, KeyRanges) else (one[0], _end_of(*one)) for one in ranges]
+        self._shared = [one for one in self._ranges if isinstance(one, KeyRanges)]
         self._tree: PermissionTree | None = None
         self._starts: list[bytes] = []
         self._ends: list[RangeEnd] = []
-        for start, end in sorted(self._ranges):
+        for start, end in sorted(one for one in self._ranges if not isinstance(one, KeyRanges)):
             if end <= (0, start):
                 continue  # an inverted range contains no key; old releases allowed such permissions
             if self._ends and (0, start) <= self._ends[-1]:
@@ -58,15 +62,34 @@ class KeyRanges:
         For an empty range, [a, a), the union has to contain its first key. For an inverted range, etcd's
         search also has to find it, see `inverted_ranges`.
         """
-        place = bisect_right(self._starts, key) - 1
-        if place < 0:
-            return False
         end = _end_of(key, range_end)
-        if end > (0, key):
-            return end <= self._ends[place]
-        return (0, key) < self._ends[place] and (range_end == key or self._finds_inverted(key, range_end))
+        reached = self.end_at(key)
+        if reached is None:
+            return False
+        if end <= (0, key):
+            return range_end == key or self._finds_inverted(key, range_end)
+        while reached is not None and reached < end:
+            reached = self.end_at(reached[1]) if self._shared else None
+        return reached is not None
+
+    def end_at(self, key: bytes) -> RangeEnd | None:
+        """Return the end of an interval of the union that contains the key, None if there is none."""
+        place = bisect_right(self._starts, key) - 1
+        end = self._ends[place] if place >= 0 and (0, key) < self._ends[place] else None
+        for shared in self._shared:
+            other = shared.end_at(key)
+            if other is not None and (end is None or other > end):
+                end = other
+        return end
 
     def _finds_inverted(self, key: bytes, range_end: bytes) -> bool:
         if self._tree is None:
-            self._tree = PermissionTree(self._ranges)
+            self._tree = PermissionTree(self._in_order())
         return self._tree.finds(key, range_end)
+
+    def _in_order(self) -> Iterator[tuple[bytes, RangeEnd]]:
+        for one in self._ranges:
+            if isinstance(one, KeyRanges):
+                yield from one._in_order()
+            else:
+                yield one

@@ -59,6 +59,8 @@ FIRST_REVISION: Final = 1
 _BEARER: Final = "Bearer "
 _READING = (Permission.READ, Permission.READWRITE)
 _WRITING = (Permission.WRITE, Permission.READWRITE)
+# The key ranges of a role with more permissions are merged once, for all its users.
+SHARED_PERMISSIONS_MIN: Final = 32
 _ROOT_PERMISSION = Permission(permType=Permission.READWRITE, range_end=TO_THE_END)
 
 
@@ -85,6 +87,7 @@ class AuthStore:
         is_enabled: whether auth is enabled. Requests read nothing else of the store while it is disabled.
         revision: number of changes to users, roles and permissions, starting with 1.
         tokens: the token provider. It is kept when a snapshot replaces the store.
+        visited: counts the users, roles and permissions that loops have visited. The applier resets it.
     """
 
     def __init__(
@@ -102,7 +105,11 @@ class AuthStore:
             raise CorruptAuth(f"a user or a role cannot be decoded: {error}") from error
         self._users = {decode_name(user.name): user for user in users}
         self._roles = {decode_name(role.name): role for role in roles}
+        self._admins = {name for name, user in self._users.items() if _ROOT in user.roles}
+        # What may be read and written: by the name of a user, and by that of a large role.
         self._permitted: dict[str, tuple[KeyRanges, KeyRanges]] = {}
+        self._shared: dict[bytes, tuple[KeyRanges, KeyRanges]] = {}
+        self.visited = 0
         if self.revision == 0:
             self._increment_revision()
         if self.is_enabled:
@@ -172,6 +179,19 @@ class AuthStore:
         if self.is_enabled:
             self._check_keys(info, key, range_end, 1)
 
+    def permitted_end(self, info: AuthInfo, key: bytes, *, writes: bool) -> bytes | None:
+        """Check one key. Return a greater one before which all are permitted too, None if all greater are.
+
+        Raises the same errors as `check_read`.
+        """
+        permitted = self._permitted_ranges(info) if self.is_enabled else None
+        if permitted is None:
+            return None
+        end = permitted[writes].end_at(key)
+        if end is None:
+            raise PermissionDenied
+        return None if end[0] else end[1]
+
     def check_admin(self, info: AuthInfo) -> None:
         """Check that the user has the role root.
 
@@ -182,10 +202,9 @@ class AuthStore:
             return
         if not info.username:
             raise UserEmpty
-        user = self._users.get(info.username)
-        if user is None:
+        if info.username not in self._users:
             raise UserNotFound
-        if _ROOT not in user.roles:
+        if info.username not in self._admins:
             raise PermissionDenied
 
     @property
@@ -195,8 +214,7 @@ class AuthStore:
 
     def is_admin(self, info: AuthInfo) -> bool:
         """Return whether a user has the role root, or auth is disabled."""
-        user = self._users.get(info.username)
-        return not self.is_enabled or (user is not None and _ROOT in user.roles)
+        return not self.is_enabled or info.username in self._admins
 
     def has_role(self, username: str, role: str) -> bool:
         """Return whether a user has a role."""
@@ -204,6 +222,12 @@ class AuthStore:
         return user is not None and encode_name(role) in user.roles
 
     def _check_keys(self, info: AuthInfo, key: bytes, range_end: bytes, kind: int) -> None:
+        permitted = self._permitted_ranges(info)
+        if permitted is not None and not permitted[kind].covers(key, range_end):
+            raise PermissionDenied
+
+    def _permitted_ranges(self, info: AuthInfo) -> tuple[KeyRanges, KeyRanges] | None:
+        """Return the keys that a user may read and those that a user may write; None for the role root."""
         if info.revision == 0:
             raise UserEmpty
         if info.revision < self.revision:
@@ -211,21 +235,31 @@ class AuthStore:
         user = self._users.get(info.username)
         if user is None:
             raise PermissionDenied
-        if _ROOT in user.roles:
-            return
+        if info.username in self._admins:
+            return None
         permitted = self._permitted.get(info.username)
         if permitted is None:
             permitted = self._permitted[info.username] = self._permissions_of(user)
-        if not permitted[kind].covers(key, range_end):
-            raise PermissionDenied
+        return permitted
 
     def _permissions_of(self, user: User) -> tuple[KeyRanges, KeyRanges]:
-        """Return the keys that a user may read, and those that a user may write."""
-        names = map(decode_name, user.roles)
-        roles = [self._roles[name] for name in names if name in self._roles]
-        permissions = [permission for role in roles for permission in role.keyPermission]
-        readable = [(one.key, one.range_end) for one in permissions if one.permType in _READING]
-        writable = [(one.key, one.range_end) for one in permissions if one.permType in _WRITING]
+        readable: list[tuple[bytes, bytes] | KeyRanges] = []
+        writable: list[tuple[bytes, bytes] | KeyRanges] = []
+        self.visited += len(user.roles)
+        for name in user.roles:
+            role = self._roles.get(decode_name(name))
+            if role is None:
+                continue
+            if name not in self._shared:
+                self.visited += len(role.keyPermission)
+                reads, writes = _ranges_of(role)
+                if len(role.keyPermission) < SHARED_PERMISSIONS_MIN:
+                    readable += reads
+                    writable += writes
+                    continue
+                self._shared[name] = KeyRanges(reads), KeyRanges(writes)
+            readable.append(self._shared[name][0])
+            writable.append(self._shared[name][1])
         return KeyRanges(readable), KeyRanges(writable)
 
     # Enabling and disabling.
@@ -277,6 +311,8 @@ class AuthStore:
             raise InvalidAuthMgmt
         self._user(request.name)
         del self._users[request.name]
+        self._admins.discard(request.name)
+        self._permitted.pop(request.name, None)
         self._backend.delete(Bucket.AUTH_USERS, encode_name(request.name))
         self._increment_revision()
         self.tokens.invalidate_user(request.name)
@@ -332,6 +368,7 @@ class AuthStore:
 
     def user_list(self, request: pb.AuthUserListRequest) -> pb.AuthUserListResponse:
         """Return the names of all users, sorted by their bytes."""
+        self.visited += len(self._users)
         return pb.AuthUserListResponse(users=map(printable_name, sorted(self._users, key=encode_name)))
 
     # Roles.
@@ -354,6 +391,8 @@ class AuthStore:
         role = encode_name(request.role)
         del self._roles[request.role]
         self._backend.delete(Bucket.AUTH_ROLES, role)
+        self._forget_ranges(role)
+        self.visited += len(self._users)
         for user in self._users.values():
             if role in user.roles:
                 user.roles.remove(role)
@@ -369,6 +408,7 @@ class AuthStore:
 
     def role_list(self, request: pb.AuthRoleListRequest) -> pb.AuthRoleListResponse:
         """Return the names of all roles, sorted by their bytes."""
+        self.visited += len(self._roles)
         return pb.AuthRoleListResponse(roles=map(printable_name, sorted(self._roles, key=encode_name)))
 
     def role_grant_permission(
@@ -413,24 +453,44 @@ class AuthStore:
         user = self._users.get(name)
         if user is None:
             raise UserNotFound
+        self.visited += len(user.roles)
         return user
 
     def _role(self, name: str) -> Role:
         role = self._roles.get(name)
         if role is None:
             raise RoleNotFound
+        self.visited += len(role.keyPermission)
         return role
 
     def _save_user(self, user: User) -> None:
-        self._users[decode_name(user.name)] = user
+        name = decode_name(user.name)
+        self._users[name] = user
+        self._permitted.pop(name, None)
+        if _ROOT in user.roles:
+            self._admins.add(name)
+        else:
+            self._admins.discard(name)
         self._backend.put(Bucket.AUTH_USERS, user.name, user.SerializeToString(deterministic=True))
 
     def _save_role(self, role: Role) -> None:
         self._roles[decode_name(role.name)] = role
+        self._forget_ranges(role.name)
         self._backend.put(Bucket.AUTH_ROLES, role.name, role.SerializeToString(deterministic=True))
 
-    def _increment_revision(self) -> None:
-        """Increment the auth revision after a change, and clear the cached permissions."""
+    def _forget_ranges(self, role: bytes) -> None:
+        self._shared.pop(role, None)
         self._permitted.clear()
+
+    def _increment_revision(self) -> None:
         self.revision += 1
         self._backend.put(Bucket.AUTH, REVISION_KEY, self.revision.to_bytes(8, "big"))
+
+
+def _ranges_of(role: Role) -> tuple[list[tuple[bytes, bytes]], list[tuple[bytes, bytes]]]:
+    """Return the ranges that a role may read, and those that it may write."""
+    permissions = [(one.permType, (one.key, one.range_end)) for one in role.keyPermission]
+    return (
+        [keys for kind, keys in permissions if kind in _READING],
+        [keys for kind, keys in permissions if kind in _WRITING],
+    )

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import secrets
 import string
+from collections import OrderedDict
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 
 TTL_DEFAULT_S: Final = 300
 PREFIX_LETTERS: Final = 16
+# The expired tokens that one login removes. It adds two.
+EXPIRED_TOKENS_MAX: Final = 64
 INDEX_MAX: Final = 2**64 - 1
 
 
@@ -119,7 +122,8 @@ class SimpleTokens:
         self._clock = clock
         self._is_enabled = False
         # Token -> user and time of the last use, in the order of that time, so expired ones come first.
-        self._uses: dict[str, tuple[str, float]] = {}
+        self._uses: OrderedDict[str, tuple[str, float]] = OrderedDict()
+        self._tokens_by_user: dict[str, set[str]] = {}
 
     def __len__(self) -> int:
         return len(self._uses)
@@ -135,20 +139,23 @@ class SimpleTokens:
         self._expire(now)
         if self._is_enabled:
             for form in (token, f"{prefix}.{index}"):
-                self._uses.pop(form, None)  # see `server.apply.repeated_logins`
+                self._remove(form)  # see `server.apply.repeated_logins`
                 self._uses[form] = (username, now)
+                self._tokens_by_user.setdefault(username, set()).add(form)
         return token
 
     def identify(self, token: str, revision: int) -> AuthInfo | None:
         """Return the user of a token at the current revision, and extend the token's lifetime."""
-        use = self._uses.pop(token, None)
+        use = self._uses.get(token)
         if use is None:
             return None
         username, used_at = use
         now = self._clock()
         if now - used_at > self._ttl_s:
+            self._remove(token)
             return None
         self._uses[token] = (username, now)
+        self._uses.move_to_end(token)
         return AuthInfo(username, revision)
 
     def required_index(self, token: str) -> int:
@@ -168,19 +175,27 @@ class SimpleTokens:
         """Remove all tokens."""
         self._is_enabled = False
         self._uses.clear()
+        self._tokens_by_user.clear()
 
     def invalidate_user(self, username: str) -> None:
         """Remove the tokens of a user."""
-        for token in [token for token, (owner, _) in self._uses.items() if owner == username]:
+        for token in self._tokens_by_user.pop(username, ()):
             del self._uses[token]
 
     def _expire(self, now: float) -> None:
-        uses = self._uses
-        while uses:
-            oldest = next(iter(uses))
-            if now - uses[oldest][1] <= self._ttl_s:
+        for _ in range(min(EXPIRED_TOKENS_MAX, len(self._uses))):
+            oldest = next(iter(self._uses))
+            if now - self._uses[oldest][1] <= self._ttl_s:
                 return
-            del uses[oldest]
+            self._remove(oldest)
+
+    def _remove(self, token: str) -> None:
+        use = self._uses.pop(token, None)
+        if use is not None:
+            tokens = self._tokens_by_user[use[0]]
+            tokens.remove(token)
+            if not tokens:
+                del self._tokens_by_user[use[0]]
 
 
 def make_tokens(

@@ -210,6 +210,13 @@ class Store:
         for row, _ in self._paged_rows(_ATTACHMENTS, start, end):
             yield row[len(start) :]
 
+    def attached_page(self, lease_id: int, key: bytes, keys_max: int) -> tuple[list[bytes], bytes | None]:
+        """Return some keys of a lease in order, from `key` on, and the start of the next page or None."""
+        prefix, end = attachment_bounds(lease_id)
+        rows, position = self.backend.page(_ATTACHMENTS, prefix + key, end, min(keys_max, self.rows_max))
+        keys = [row[0][len(prefix) :] for row in rows]
+        return keys, None if position is None else position[len(prefix) :]
+
     def _paged_rows(self, bucket: int, start: bytes, end: bytes | None) -> Iterator[Row]:
         position: bytes | None = start
         size = PIECE_ROWS_MIN  # most ranges are short

@@ -268,7 +268,9 @@ class FakeMember:
         weakref.finalize(self, delete_backend, directory, backend)
         store = Store(backend)
         lessor, auth = Lessor(backend, 2), AuthStore(backend, SimpleTokens(300, lambda: 0.0))
-        self.state = FakeState(backend, store, WatchHub(store), lessor, auth, PermissionChecks(auth, lessor))
+        self.state = FakeState(
+            backend, store, WatchHub(store), lessor, auth, PermissionChecks(auth, lessor, store)
+        )
         self.state.lessor.promote(0.0, 0.0)
         self.request_ids = RequestIds(self.member_id, 1)
         self.work = Scheduler(call_soon)

@@ -172,6 +172,9 @@ class Applier:
 
     def _finish(self, kind: RequestKind, response: Response | None, error: Exception | None) -> Result:
         """Count a request that is complete, and return its result."""
+        if self._auth.visited:
+            self.rows += self._auth.visited
+            self._auth.visited = 0
         if not kind.applied:
             self.touched.append(kind)
         kind.applied += 1

@@ -8,7 +8,7 @@ checked at the client port.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.auth import AuthError
 from etcdpy.server.apply.txn import nested_txns
@@ -18,7 +18,11 @@ if TYPE_CHECKING:
 
     from etcdpy.auth import AuthInfo, AuthStore
     from etcdpy.lease import Lessor
+    from etcdpy.mvcc import Store
     from etcdpy.proto import rpc_pb2 as pb
+
+# The keys of a larger lease are read in pages of this size.
+LEASE_PAGE_KEYS: Final = 8
 
 
 class PermissionChecks:
@@ -27,36 +31,59 @@ class PermissionChecks:
     They raise AuthError; `AuthStore.check_read` and `check_admin` describe which.
     """
 
-    def __init__(self, auth: AuthStore, lessor: Lessor) -> None:
+    def __init__(self, auth: AuthStore, lessor: Lessor, store: Store) -> None:
         self._auth = auth
         self._lessor = lessor
+        self._store = store
 
     def check_txn(self, info: AuthInfo, request: pb.TxnRequest) -> None:
         """Check both branches and all nested Txns.
 
         The branch that is not taken counts as well, because the response shows the result of the compares.
         """
+        checked_leases: set[int] = set()
         for txn in nested_txns(request):
             for compare in txn.compare:
                 self._auth.check_read(info, compare.key, compare.range_end)
-            self._check_operations(info, txn.success)
-            self._check_operations(info, txn.failure)
+            self._check_operations(info, txn.success, checked_leases)
+            self._check_operations(info, txn.failure, checked_leases)
 
     def check_lease(self, info: AuthInfo, lease_id: int) -> None:
         """Check that the user may write all keys of a lease, which deletes them when it ends."""
         if not self._auth.is_admin(info):
-            for key in self._keys_of(lease_id):
-                self._auth.check_write(info, key)
+            self._check_attached(info, lease_id, writes=True)
 
     def check_lease_keys(self, info: AuthInfo, lease_ids: Iterable[int]) -> None:
         """Check that the user may read all keys of these leases."""
         if not self._auth.is_admin(info):
             for lease_id in lease_ids:
-                for key in self._keys_of(lease_id):
-                    self._auth.check_read(info, key)
+                self._check_attached(info, lease_id, writes=False)
 
-    def _keys_of(self, lease_id: int) -> list[bytes]:
-        return self._lessor.keys(lease_id) if self._lessor.lookup(lease_id) is not None else []
+    def _check_attached(self, info: AuthInfo, lease_id: int, *, writes: bool) -> None:
+        """Check all keys of a lease. The cost grows with the permissions that they need, not with the keys.
+
+        The store has the keys in order, so those inside a permitted range are skipped.
+        """
+        auth, lessor = self._auth, self._lessor
+        if lessor.lookup(lease_id) is None:
+            return
+        if lessor.count_keys(lease_id) <= LEASE_PAGE_KEYS:
+            for key in lessor.keys(lease_id):
+                auth.permitted_end(info, key, writes=writes)
+            return
+        start: bytes | None = b""
+        while start is not None:
+            keys, start = self._store.attached_page(lease_id, start, LEASE_PAGE_KEYS)
+            auth.visited += len(keys)
+            end = b""
+            for key in keys:
+                if key >= end:
+                    found = auth.permitted_end(info, key, writes=writes)
+                    if found is None:
+                        return
+                    end = found
+            if start is not None:
+                start = max(start, end)
 
     def check_admin(self, info: AuthInfo, request: Any) -> None:
         """Check that the user has the role root."""
@@ -64,8 +91,12 @@ class PermissionChecks:
 
     def check_put(self, info: AuthInfo, request: pb.PutRequest) -> None:
         """Check the key, the previous value if it is requested, and the lease."""
+        self._check_put(info, request, set())
+
+    def _check_put(self, info: AuthInfo, request: pb.PutRequest, checked_leases: set[int]) -> None:
         self._auth.check_write(info, request.key)
-        if request.lease:
+        if request.lease and request.lease not in checked_leases:
+            checked_leases.add(request.lease)
             # A user who attaches a key to a lease must be allowed to revoke the lease.
             self.check_lease(info, request.lease)
         if request.prev_kv:
@@ -77,14 +108,16 @@ class PermissionChecks:
         if request.prev_kv:
             self._auth.check_read(info, request.key, request.range_end)
 
-    def _check_operations(self, info: AuthInfo, operations: Iterable[pb.RequestOp]) -> None:
+    def _check_operations(
+        self, info: AuthInfo, operations: Iterable[pb.RequestOp], checked_leases: set[int]
+    ) -> None:
         for operation in operations:
             match operation.WhichOneof("request"):
                 case "request_range":
                     wanted = operation.request_range
                     self._auth.check_read(info, wanted.key, wanted.range_end)
                 case "request_put":
-                    self.check_put(info, operation.request_put)
+                    self._check_put(info, operation.request_put, checked_leases)
                 case "request_delete_range":
                     self.check_delete(info, operation.request_delete_range)
                 case _:

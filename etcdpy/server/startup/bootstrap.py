@@ -320,7 +320,7 @@ def build_state(config: Config, backend: Backend, platform: Platform, replaced: 
     quota = Quota(config.quota_backend_bytes, lambda: backend.quota_bytes)
     extension = platform.extension(backend, membership, None if replaced is None else replaced.extension)
     auth = AuthStore(backend, platform.tokens, bcrypt_cost=config.bcrypt_cost)
-    permissions = PermissionChecks(auth, lessor)
+    permissions = PermissionChecks(auth, lessor, store)
     applier = Applier(
         store,
         hub,
