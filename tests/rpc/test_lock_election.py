@@ -13,6 +13,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.rpc.services import Health, make_router
 from etcdpy.rpc.services.watch import PENDING_BYTES_MAX
 from etcdpy.server.errors import NoSpace
+from etcdpy.server.scheduler import Scheduler
 from tests.rpc.fakes import FakeMember, RecordingCall
 from tests.rpc.harness import CallFailed, Client, run_async, serving_member
 from tests.support.waiting import wait_until
@@ -353,3 +354,22 @@ class TestElection:
             call.sent += taken
         seen = [el.LeaderResponse.FromString(data).kv for data in call.sent]
         assert [kv.mod_revision for kv in seen] == list(range(2, 11))
+
+
+@run_async
+async def test_waiters_that_wake_together_continue_in_steps() -> None:
+    member = member_with_leases(*range(1, 21))
+    member.work = Scheduler(asyncio.get_running_loop().call_soon, slice_s=0.0)  # one step in each iteration
+    router = make_router(member, Health())
+    method = router.method(LOCK + "Lock")
+    assert method is not None
+    calls = [RecordingCall(method.path) for _ in range(20)]
+    for lease, call in enumerate(calls, 1):
+        router.start(method, call, lk.LockRequest(name=b"l", lease=lease).SerializeToString())
+    await wait_until(lambda: watchers(member) == 19)
+    txn = member.state.store.begin()
+    txn.delete_range(b"l/", b"l0")
+    events = txn.end()
+    member.state.hub.publish(member.state.store.revision, events)
+    assert member.work.kinds[0].backlog() == 19
+    await wait_until(lambda: all(call.closed for call in calls))

@@ -37,7 +37,7 @@ def make_router(
     methods = [method for service in services for method in service.methods()]
     if tracing is not None:
         methods = [tracing.trace_method(method) for method in methods]
-    client = InternalClient(methods)
+    client = InternalClient(methods, member.work)
     methods += [*health.methods(), *Lock(client).methods(), *Election(client).methods()]
     return Router(member, methods) if tracing is None else tracing.make_router(member, methods)
 

@@ -27,7 +27,6 @@ from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.router import Kind, Method
 from etcdpy.rpc.services.internal_calls import (
     DeletionWait,
-    call_soon,
     created_at,
     key_of_lease,
     key_prefix,
@@ -248,7 +247,7 @@ class _ObserveCall:
         kv = response.events[0].kv
         response.header.revision = kv.mod_revision
         self._send(response.header, kv)
-        call_soon(lambda: self._watch_leader(kv.key, kv.mod_revision))
+        self._client.call_soon(lambda: self._watch_leader(kv.key, kv.mod_revision))
 
     def _watch_leader(self, key: bytes, revision: int) -> None:
         if not self._call.closed:
@@ -259,7 +258,7 @@ class _ObserveCall:
         for event in response.events:
             if event.type == kv_pb2.Event.DELETE:
                 self._cancel_watch()
-                call_soon(self._find_leader)
+                self._client.call_soon(self._find_leader)
                 return
             response.header.revision = event.kv.mod_revision
             self._send(response.header, event.kv)

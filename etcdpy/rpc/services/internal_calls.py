@@ -4,13 +4,12 @@ Lock and Election use the public services as a client would. So their reads, wri
 checks, quota and permissions, with the metadata of the original call. An error of an internal call becomes
 the error of the original call, with code Unknown and the same text, as in etcd.
 
-Callbacks run while the member applies an entry. What follows a write or an event is therefore scheduled for a
-later iteration of the event loop.
+Callbacks run while the member applies an entry. What follows a write or an event is therefore left to the
+scheduler, which also spreads the work when one entry wakes thousands of waiters.
 """
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING, TypeVar
 
 from etcdpy.proto import kv_pb2
@@ -24,6 +23,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from etcdpy.rpc.grpc.router import Method
+    from etcdpy.server.scheduler import Scheduler
 
     OnError = Callable[[RpcError], None]
 
@@ -110,8 +110,13 @@ class InternalCall(Call):
 class InternalClient:
     """Calls KV, Lease and Watch for a client's call, which fails on an error if `on_error` is not given."""
 
-    def __init__(self, methods: Iterable[Method]) -> None:
+    def __init__(self, methods: Iterable[Method], scheduler: Scheduler) -> None:
         self._methods = {method.path: method for method in methods}
+        self._scheduler = scheduler
+
+    def call_soon(self, callback: Callable[[], None]) -> None:
+        """Schedule a callback for a later iteration of the event loop."""
+        self._scheduler.add(callback)
 
     def txn(
         self,
@@ -198,7 +203,7 @@ class DeletionWait:
         """Start to wait; `done` is called when no older key is left."""
         self._done = done
         self._on_error = on_error
-        call_soon(self._find_newest)
+        self._client.call_soon(self._find_newest)
 
     def cancel(self) -> None:
         """Stop waiting."""
@@ -227,12 +232,7 @@ class DeletionWait:
         if self._watch is not None:
             self._watch.cancel()
             self._watch = None
-        call_soon(self._find_newest)
-
-
-def call_soon(callback: Callable[[], None]) -> None:
-    """Schedule a callback for the next iteration of the event loop."""
-    asyncio.get_running_loop().call_soon(callback)
+        self._client.call_soon(self._find_newest)
 
 
 def key_prefix(name: bytes) -> bytes:
