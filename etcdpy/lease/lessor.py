@@ -170,6 +170,7 @@ class Lessor:
         self._timing = Timing()
         self._promotions = 0
         self._unqueued: list[Lease] = []
+        self._inherited = 0  # so many of the first ones in `_unqueued` are from before the promotion
         self._deadlines = Deadlines()
         self._checkpoints = Deadlines()
         self._revoke_waiters: dict[int, list[Callable[[], None]]] = {}
@@ -328,6 +329,7 @@ class Lessor:
         timing = self._timing
         timing.promotion, timing.resumed_at = self._promotions, now + extend_s
         self._unqueued = self.leases()
+        self._inherited = len(self._unqueued)
         self._call_role_waiters()
 
     def demote(self) -> None:
@@ -457,9 +459,14 @@ class Lessor:
         for _ in range(min(self._rows_max, len(self._unqueued))):
             self.visited += 1
             lease = self._unqueued.pop()
+            not_before = 0.0
+            if len(self._unqueued) < self._inherited:
+                # A renewal here must not undo the extension: the former leader may confirm a later one.
+                self._inherited -= 1
+                not_before = self._timing.resumed_at + lease.next_ttl
             if self._leases.get(lease.id) is lease:
                 self._start_if_new(lease, now)
-                self._deadlines.schedule(lease.id, lease.expires_at)
+                self._deadlines.schedule(lease.id, max(lease.expires_at, not_before))
                 self._schedule_checkpoint(lease, now)
 
     def _start_if_new(self, lease: Lease, now: float) -> None:

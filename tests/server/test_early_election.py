@@ -113,3 +113,16 @@ def test_a_leader_that_was_elected_early_postpones_a_transfer():
     assert cluster.clock.now - elected_at == pytest.approx(ELECTION_S, abs=1.5 * TICK_S)
     cluster.run_until(lambda: bool(results))
     assert results == [None]
+
+
+def test_a_renewal_at_the_new_leader_does_not_undo_the_extension():
+    cluster, leader, first, second = start()
+    cluster.propose(leader, "lease_grant", pb.LeaseGrantRequest(ID=LEASE + 1, TTL=3))
+    cut(leader, first, second)
+    lessor = first.member.state.lessor
+    cluster.run_until(lambda: lessor.is_primary)
+    lessor.renew(LEASE + 1, cluster.clock.now)
+    cluster.run_for(3 + 1.5 * ELECTION_S)  # the former leader may have confirmed a later renewal
+    assert lessor.lookup(LEASE + 1) is not None
+    cluster.run_for(ELECTION_S)
+    assert lessor.lookup(LEASE + 1) is None
