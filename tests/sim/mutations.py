@@ -302,7 +302,7 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
 
 
 # Bugs that few seeds find: a seed that does. The search starts there, to be quick.
-FIRST_SEEDS = {"elect_early_without_longer_leases": 21, "forward_revocations": 19, "skip_term_check": 28}
+FIRST_SEEDS = {"elect_early_without_longer_leases": 21, "forward_revocations": 61, "skip_term_check": 28}
 
 
 def seeds_until_found(name: str, seeds_max: int = SEEDS_MAX, turns: int = TURNS) -> tuple[int, str]:
