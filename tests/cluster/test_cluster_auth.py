@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
@@ -157,6 +158,8 @@ def test_leases_expire_while_auth_is_enabled(tmp_path: Path) -> None:
         revision = root.put(b"secret", lease=lease).header.revision
         root.keep_alive(lease)  # sets the deadline, which the leader otherwise does at its next tick
         for server in servers:
+            if (found := server.member.state.lessor.lookup(lease)) is not None:
+                found.stall_mark = math.inf  # the jump of the clock must not count as a stall
             server.member.clock = lambda: time.monotonic() + 101
         stream = root.watch_stream()
         try:

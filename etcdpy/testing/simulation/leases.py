@@ -170,7 +170,9 @@ class LeaseClient:
             # forwarded its renewals since, even if another member had responded to the client.
             paused_until = max(machine.paused_until for machine in self._world.machines.values())
             waited_until = max(paused_until, process.stalled_until)
-            touched_at = max(self._touched_at, process.primary_since, waited_until)
+            touched_at = max(
+                self._touched_at, process.primary_since, waited_until, process.peers.answered_late_at
+            )
             # Stalls extend a lease by less than its TTL, or by the longest one.
             stalled_s = min(lessor.stalls.mark(now), max(lease.ttl, waited_until - process.primary_since))
             late_s = lease.expires_at - touched_at - lease.ttl - stalled_s

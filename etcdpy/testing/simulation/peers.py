@@ -43,6 +43,8 @@ class SimPeers(LeaderRequests):
         self._process = process
         self._world = process.world
         self._id = process.machine.id
+        self.answered_late_at = 0.0
+        """When this member last answered a call that had timed out. A renewal takes effect even then."""
 
     # Raft messages.
 
@@ -116,6 +118,8 @@ class SimPeers(LeaderRequests):
                 own.run_pending()
 
         def reply(status: int, body: bytes) -> None:
+            if is_answered and (other := self._running(member_id)) is not None:
+                other.peers.answered_late_at = clock.now
             if not network.is_cut(member_id, self._id):
                 clock.later(min(network.delay(), CALL_DELAY_S_MAX), finish, (status, body))
 
