@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import resource
 import zlib
 from typing import TYPE_CHECKING
 
@@ -146,12 +147,14 @@ def test_thousands_of_idle_connections(under_attack: AttackedServer, port: str) 
 
         async def attack() -> None:
             limit = PEER_CONNECTIONS_MIN + FORWARDING_CONNECTIONS_MAX
-            count = limit + 200 if port == "peer" else sized(1000, 3000)
+            count = sized(1000, limit + 200 if port == "peer" else 3000)
             peers = [await connect(under_attack, port) for _ in range(count)]
             assert (await (await connect(under_attack, port)).http_request(head("GET", GET_PATHS[port])))[
                 0
             ] == 200
             if port == "peer":
                 await wait_until(lambda: sum(not peer.reader.at_eof() for peer in peers) <= limit)
+                if count < limit and resource.getrlimit(resource.RLIMIT_NOFILE)[1] > 5 * limit:
+                    assert not any(peer.reader.at_eof() for peer in peers), "an etcd follower keeps so many"
 
         run(attack)
