@@ -111,6 +111,7 @@ class WatchHub:
 
     def __init__(self, store: WatchableStore, *, progress_interval_s: float = PROGRESS_INTERVAL_S) -> None:
         self._store = store
+        self._rows_max = min(store.rows_max, STEP_ROWS_MAX)
         self._revision = store.revision
         self._progress_interval_s = progress_interval_s
         self._synced = WatcherIndex()
@@ -138,10 +139,6 @@ class WatchHub:
         self.on_unsynced: Callable[[], None] = _do_nothing
 
     # State.
-
-    @property
-    def _rows_max(self) -> int:
-        return min(self._store.rows_max, STEP_ROWS_MAX)
 
     @property
     def revision(self) -> int:
@@ -269,11 +266,12 @@ class WatchHub:
             for group in groups:
                 if group.watchers and group.accepts(event.type):
                     positions_by_group.setdefault(group, []).append(position)
-        if positions_by_group:
-            self.pending_revisions += 1
-        elif not (self._pending or self._outbox):
-            self._unsent_matches = min(self._unsent_matches, self._rows_max)  # no flush will reset it
-        encoder = EventEncoder(self._previous)
+        if not positions_by_group:
+            if not (self._pending or self._outbox):
+                self._unsent_matches = min(self._unsent_matches, self._rows_max)  # no flush will reset it
+            return
+        self.pending_revisions += 1
+        encoder = EventEncoder(self._store.previous)
         for group, positions in positions_by_group.items():
             prev_kv = group.prev_kv
             fields = [encoder.encode(position, events[position], prev_kv) for position in positions]
@@ -375,7 +373,9 @@ class WatchHub:
         events = pending.events
         if events is None:
             events = pending.events = EncodedEvents(pending.fields, 0, pending.size)
-        watchers = pending.watchers[pending.sent : pending.sent + 1 + (rows - 1) // events.rows]
+        watchers = pending.watchers
+        if pending.sent or len(watchers) * events.rows > rows:
+            watchers = watchers[pending.sent : pending.sent + 1 + (rows - 1) // events.rows]
         pending.sent += len(watchers)
         accepted, revision, synced = 0, pending.revision, WatchState.SYNCED
         for watcher in watchers:
@@ -392,9 +392,6 @@ class WatchHub:
         self.delivered_events += len(events) * accepted
         self.delivered_responses += accepted
         return len(watchers) * events.rows
-
-    def _previous(self, event: Event) -> bytes | None:
-        return self._store.previous(event)
 
     # Older events.
 
@@ -527,6 +524,7 @@ class WatchHub:
         for revision in [revision for revision in self._waiting if revision <= store.revision]:
             behind += self._waiting.pop(revision)
         self._store = store
+        self._rows_max = min(store.rows_max, STEP_ROWS_MAX)
         self._revision = store.revision
         for watcher in behind:
             self._set_unsynced(watcher)

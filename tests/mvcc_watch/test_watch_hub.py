@@ -148,6 +148,7 @@ def test_older_events_are_delivered_in_one_response(hub: WatchHub, put: Write, s
 
 def test_catch_up_ends_between_revisions(store: Any, hub: WatchHub, put: Write, sink: Any) -> None:
     store.rows_max = 5
+    hub.restore(store)
     for _ in range(5):
         put(b"a", b"b")
     hub.watch(b"a", b"c", 2, watch_id=1, sink=sink)
@@ -161,6 +162,7 @@ def test_catch_up_that_ends_early_skips_watchers_further_on(
     store: Any, hub: WatchHub, put: Write, sink: Any
 ) -> None:
     store.rows_max = 1
+    hub.restore(store)
     for _ in range(4):
         put(b"a")
     hub.watch(b"a", start_revision=2, watch_id=1, sink=sink)

@@ -65,6 +65,7 @@ class WatchMachine(RuleBasedStateMachine):
     @initialize(rows_max=st.sampled_from([1, 2, 3, 1024]))
     def set_step(self, rows_max: int) -> None:
         self.store.rows_max = rows_max
+        self.hub = WatchHub(self.store)
 
     @rule()
     def flush(self) -> None:

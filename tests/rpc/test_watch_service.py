@@ -6,9 +6,11 @@ from typing import Any
 
 import pytest
 
+from etcdpy.mvcc import records
+from etcdpy.mvcc.watch_events import encode_event, join_fields
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.proto.kv_pb2 import Event
-from etcdpy.rpc.services.watch import GRPC_OVERHEAD_BYTES, PENDING_BYTES_MAX, Watch
+from etcdpy.proto.kv_pb2 import Event, KeyValue
+from etcdpy.rpc.services.watch import GRPC_OVERHEAD_BYTES, PENDING_BYTES_MAX, Watch, fragments
 from tests.rpc.fakes import FakeConfig, FakeMember, RecordingCall
 from tests.rpc.harness import run_async, serving_member
 
@@ -356,3 +358,13 @@ async def test_watch_continues_after_a_half_close() -> None:
         response = pb.WatchResponse.FromString(await call.read())
         assert response.events[0].kv.key == b"a"
         call.cancel()
+
+
+def test_joined_events_are_split_into_fragments_between_whole_events() -> None:
+    kvs = [KeyValue(key=b"%d" % number, value=bytes(1000)).SerializeToString() for number in range(1000)]
+    fields = [encode_event(records.Event(records.PUT, b"", kv, 2, True, 0, None), None) for kv in kvs]
+    messages = [b"".join(parts) for parts in fragments(b"", join_fields(fields), 400_000)]
+    responses = [pb.WatchResponse.FromString(message) for message in messages]
+    assert max(map(len, messages)) < 400_000
+    assert [response.fragment for response in responses] == [True, True, False]
+    assert [event.kv.SerializeToString() for response in responses for event in response.events] == kvs
