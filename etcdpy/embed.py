@@ -33,6 +33,7 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.console.console import Console
 from etcdpy.deprecated import add_aliases
 from etcdpy.logs.logger import Logger, error_text
+from etcdpy.memory import save_address_space
 from etcdpy.metrics.process import process_families
 from etcdpy.peer.initial_cluster import find_cluster
 from etcdpy.peer.local_member import LocalMemberAdapter
@@ -382,6 +383,7 @@ async def member(config: Config | None = None) -> AsyncIterator[Server]:
 def run(config: Config, log: Logger, root_password: str = "") -> int:
     """Run a member until a signal stops it, and return the exit status of the command."""
     process.raise_descriptor_limit()
+    save_address_space()
     if descriptors_max() <= RESERVED_DESCRIPTORS:
         limits = {"limit": descriptors_max(), "recommended-limit": RESERVED_DESCRIPTORS}
         log.fatal("file descriptor limit of etcd process is too low; please set higher", **limits)

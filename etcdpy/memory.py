@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import resource
 from pathlib import Path, PurePosixPath
@@ -16,6 +17,7 @@ _USUAL_MOUNTS = {_V1: "/sys/fs/cgroup/memory", _V2: "/sys/fs/cgroup"}
 _LIMIT_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
 # In `memory.stat` of version 1. It includes the parents that a container cannot see.
 _INHERITED_LIMIT = "hierarchical_memory_limit "
+_M_ARENA_MAX = -8  # a parameter of glibc's `mallopt`
 
 
 def memory_bytes() -> int:
@@ -41,6 +43,12 @@ def address_used_bytes() -> int:
     """Return the address space that this process uses, or 0 on a system without `/proc`."""
     pages = _read_lines(Path("/proc/self/statm"))
     return int(pages[0].split()[0]) * os.sysconf("SC_PAGE_SIZE") if pages else 0
+
+
+def save_address_space() -> None:
+    """Under `ulimit -v`, let all threads share one malloc arena: glibc reserves 64 MiB for each."""
+    if address_limit_bytes() is not None and (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)):
+        mallopt(_M_ARENA_MAX, 1)
 
 
 def cgroup_limits(root: Path) -> Iterator[int]:

@@ -1,6 +1,8 @@
 """Limits of memory and address space: control groups and `ulimit -v`."""
 
 import resource
+import subprocess
+import sys
 
 import pytest
 
@@ -73,7 +75,7 @@ def test_two_maps_leave_room_for_the_process(tmp_path, limit_addresses, limit_mi
     limit_addresses(limit_mib, 200)
     size_mib = address_space.fit_map(tmp_path / "db", 1 << 40) // MIB
     assert size_mib >= limit_mib // 8
-    assert limit_mib - 2 * size_mib >= 640 + size_mib
+    assert limit_mib - 2 * size_mib >= 384 + size_mib
 
 
 def test_a_file_that_is_larger_than_its_share_can_still_grow(tmp_path, limit_addresses):
@@ -103,3 +105,22 @@ def test_a_full_map_names_the_limit(tmp_path, limit_addresses):
     with pytest.raises(BackendError, match=r"ulimit -v.*Raise that limit"):
         backend.flush_sync()
     backend.close()
+
+
+THREADS = """
+import resource, threading
+from etcdpy import memory
+resource.setrlimit(resource.RLIMIT_AS, (4 << 30, 4 << 30))
+memory.save_address_space()
+threading.stack_size(1 << 20)
+before = memory.address_used_bytes()
+thread = threading.Thread(target=bytearray, args=(10_000,))
+thread.start()
+thread.join()
+print(memory.address_used_bytes() - before)
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces the limit")
+def test_under_a_limit_a_thread_reserves_only_its_stack():
+    assert int(subprocess.check_output([sys.executable, "-c", THREADS])) < 16 * MIB

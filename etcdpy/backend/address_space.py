@@ -11,8 +11,8 @@ from etcdpy.backend.errors import BackendError
 from etcdpy.memory import address_limit_bytes, address_used_bytes
 
 MIB: Final = 1 << 20
-# The interpreter, its libraries, and the stack and malloc arena of each thread.
-PROGRAM_BYTES: Final = 640 * MIB
+# The interpreter, its libraries, and the stacks of its threads.
+PROGRAM_BYTES: Final = 384 * MIB
 # What a new map must leave free, so that threads can still start.
 FREE_BYTES_MIN: Final = 128 * MIB
 GROWTH_BYTES_MIN: Final = 32 * MIB
