@@ -152,7 +152,10 @@ class Scene:
         if self._token:
             flags["user"] = f"root:{PASSWORD}"
         command = [str(build_loadgen()), "-op=standby", *(f"-{name}={one}" for name, one in flags.items())]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        quiet = {**os.environ, "ETCD_CLIENT_DEBUG": "error"}  # the Go client would log each failed call
+        with subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=quiet
+        ) as process:
 
             def suffered() -> Figures:
                 print(file=process.stdin, flush=True)
