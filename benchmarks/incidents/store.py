@@ -124,17 +124,17 @@ def leave_list_unread(scene: Scene) -> Figures:
     scene.start(f"--quota-backend-bytes={64 * MIB}")
     scene.fill(LARGE, keys, value=len(value), batch=10, count=keys // 10, callers=1)
     leader, failed = scene.members()[0], 0
+    puts = [pb.PutRequest(key=b"%s%08d" % (LARGE.encode(), number), value=value) for number in range(14)]
+    overwrite = pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts])
     options = (*OPTIONS, ("grpc.http2.bdp_probe", 0))  # the window stays small
     with grpc.insecure_channel(leader.endpoint, options) as channel, scene.client(leader) as client:
         method = channel.unary_stream(UNARY[pb.RangeRequest][0], pb.RangeRequest.SerializeToString)
         unread = method(pb.RangeRequest(**prefix_range(LARGE)))
         unread.initial_metadata()
-        for _ in range(scene.sized(32)):
-            for number in range(40):
-                request = pb.PutRequest(key=b"%s%08d" % (LARGE.encode(), number), value=value)
-                failed += isinstance(client.outcome(request), Refusal)
+        for _ in range(scene.sized(92)):
+            failed += isinstance(client.outcome(overwrite), Refusal)
             client.outcome(pb.CompactionRequest(revision=client.range(b"/none").header.revision))
-            time.sleep(0.1)
+            time.sleep(0.04)
         unread.cancel()
     return {"failed": failed}
 
