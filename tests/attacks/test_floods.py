@@ -94,8 +94,9 @@ def test_floods_of_frames(under_attack: AttackedServer, frames: Callable[[], byt
     flood(under_attack, frames())
 
 
+@pytest.mark.sized
 def test_compressed_messages_with_huge_content(under_attack: AttackedServer) -> None:
-    """4 MB are decompressed to 4 GB."""
+    """Each megabyte is decompressed to a gigabyte."""
     # Cancelling an unknown watch has no effect. The padding is an unknown field, which is ignored.
     cancel = pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=1)).SerializeToString()
     padding = bytes(2_000_000)
@@ -105,7 +106,7 @@ def test_compressed_messages_with_huge_content(under_attack: AttackedServer) -> 
         async with under_attack.attacker() as peer:
             with under_attack.background_client():
                 stream_id = peer.open_stream(WATCH, ("grpc-encoding", "gzip"))
-                data = message * (4_000_000 // len(message))
+                data = message * (sized(1_000_000, 4_000_000) // len(message))
                 for start in range(0, len(data), 16_384):
                     peer.write(wire.body(stream_id, data[start : start + 16_384]))
                 await peer.writer.drain()

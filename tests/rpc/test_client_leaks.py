@@ -60,6 +60,8 @@ class ServerUnderTest:
         self.member = member
         self.trust = trust
         self.tasks = len(asyncio.all_tasks())
+        # Other tests of this process may still hold objects. The references keep their ids unique.
+        self._earlier = {id(one): one for one in counted_objects()}
 
     @property
     def url(self) -> str:
@@ -129,10 +131,14 @@ class ServerUnderTest:
         others = [task for task in asyncio.all_tasks() if task is not asyncio.current_task()]
         assert len(others) + 1 <= self.tasks, others
         gc.collect()
-        alive = Counter(type(one).__name__ for one in gc.get_objects() if isinstance(one, COUNTED))
+        alive = Counter(type(one).__name__ for one in counted_objects() if id(one) not in self._earlier)
         per_connection = {"Connection", "GrpcConnection", "Engine", "TlsTransport"}
         assert set(alive) <= per_connection if connections else not alive, alive
         assert max(alive.values(), default=0) <= connections, alive
+
+
+def counted_objects() -> list[object]:
+    return [one for one in gc.get_objects() if isinstance(one, COUNTED)]
 
 
 def kill(peer: Peer) -> None:
