@@ -205,6 +205,8 @@ class Caller:
             raise error
         if pause_s:
             await self.transport.sleep(pause_s)
+            if deadline is not None and time.monotonic() >= deadline:
+                raise error  # the pause took longer; another attempt would only hide the cause
 
     async def receive(
         self,

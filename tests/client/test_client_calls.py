@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 import grpc
@@ -75,6 +76,7 @@ def test_write_goes_to_the_next_endpoint_if_it_was_not_sent(either_server: Etcd)
 
 
 @pytest.mark.usefixtures("one_round")
+@pytest.mark.usefixtures("one_round")
 def test_call_can_be_sent_to_a_chosen_endpoint(either_server: Etcd) -> None:
     with Client([UNREACHABLE, either_server.endpoint]) as client:
         status = client.call(rpcs.STATUS, pb.StatusRequest(), endpoint=either_server.endpoint)
@@ -91,6 +93,23 @@ def test_call_without_a_reachable_endpoint_is_not_sent(
     with Client([UNREACHABLE, f"127.0.0.1:{free_ports(1)[0]}"]) as client, pytest.raises(NotSent) as caught:
         client.call(rpc, rpc.request(key=b"x"))
     assert not caught.value.maybe_applied
+
+
+def test_a_pause_beyond_the_deadline_keeps_the_cause(monkeypatch: pytest.MonkeyPatch) -> None:
+    now = [time.monotonic()]
+
+    async def oversleep(seconds: float) -> None:
+        now[0] += 3600
+
+    monkeypatch.setattr("etcdpy.client.caller.time", SimpleNamespace(monotonic=lambda: now[0]))
+    with Client(UNREACHABLE) as client:
+        monkeypatch.setattr(client._caller.transport, "sleep", oversleep)
+        sent = []
+        send = client._caller.transport.send
+        monkeypatch.setattr(client._caller.transport, "send", lambda *call: (sent.append(1), send(*call))[1])
+        with pytest.raises(NotSent):
+            client.put("key", "value")
+    assert len(sent) == 1
 
 
 def test_write_that_times_out_may_have_been_applied(either_server: Etcd) -> None:
