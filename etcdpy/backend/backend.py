@@ -29,7 +29,7 @@ from etcdpy.backend.environment import MAP_BYTES, Database, remove_file
 from etcdpy.backend.errors import BackendClosed, BackendCorrupt, BackendError, explained, translate
 from etcdpy.backend.long_keys import CHUNK, Row
 from etcdpy.backend.metrics import BackendMetrics
-from etcdpy.backend.reader import AFTER, Reader
+from etcdpy.backend.reader import AFTER, PIECE_ROWS_MAX, Reader
 
 # A write to a random key of a large store costs one or two pages, and fewer in a larger batch. Therefore the
 # committer pauses after each batch, for this multiple of the time that the batch took. The pause is limited,
@@ -247,8 +247,9 @@ class Backend:
         has the current rows.
         """
         stored = next(self._reader.pieces(bucket, start, end, rows_max), [])
-        next_start = stored[-1][0] + AFTER if stored else None
-        changed = self._changed_keys(bucket, start, end if next_start is None else next_start)
+        is_short = len(stored) < min(rows_max, PIECE_ROWS_MAX) and not self._reader.has_long_keys
+        next_start = stored[-1][0] + AFTER if stored and not is_short else None
+        changed = self._changed_keys(bucket, start, end if next_start is None else next_start, rows_max + 1)
         if len(changed) > rows_max:
             # New keys between two stored ones may be many more than a page.
             next_start = changed[rows_max]
@@ -262,18 +263,17 @@ class Backend:
         """Iterate like `pieces`, but only over what is on disk (see `open_batch`)."""
         return self._reader.pieces(bucket, start, end, first_rows)
 
-    def value_pieces(
-        self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
-    ) -> Iterator[list[bytes]]:
-        """Iterate over the values in lists.
+    def value_page(
+        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
+    ) -> tuple[list[bytes], bytes | None]:
+        """As `page`, but return only the values.
 
-        Takes half the time of `pieces` if the range has no unflushed changes.
+        Takes half the time if the range has no unflushed changes.
         """
-        if self._changed_keys(bucket, start, end):
-            for rows in self.pieces(bucket, start, end, first_rows):
-                yield [value for _, value in rows]
-        else:
-            yield from self._reader.value_pieces(bucket, start, end, first_rows)
+        if self._reader.has_long_keys or self._changed_keys(bucket, start, end, 1):
+            rows, next_start = self.page(bucket, start, end, rows_max)
+            return [value for _, value in rows], next_start
+        return self._reader.value_page(bucket, start, end, rows_max)
 
     def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:
         """Return the last row of [start, end). For buckets without long keys."""
@@ -601,12 +601,12 @@ class Backend:
             raise BackendCorrupt(f"meta/{key.decode()} has {len(value)} bytes instead of 8")
         return 0 if value is None else int.from_bytes(value, "big")
 
-    def _changed_keys(self, bucket: int, start: bytes, end: bytes | None) -> list[bytes]:
-        """Return the keys in [start, end) with unflushed changes, in order."""
-        changed = self._open.overlays[bucket].keys(start, end)
-        frozen = self._frozen.overlays[bucket].keys(start, end)
+    def _changed_keys(self, bucket: int, start: bytes, end: bytes | None, limit: int = 0) -> list[bytes]:
+        """Return the first `limit` (0: all) keys in [start, end) with unflushed changes, in order."""
+        changed = self._open.overlays[bucket].keys(start, end, limit)
+        frozen = self._frozen.overlays[bucket].keys(start, end, limit)
         if frozen:
-            changed = sorted({*changed, *frozen}) if changed else frozen
+            changed = sorted({*changed, *frozen})[: limit or None] if changed else frozen
         return changed
 
     def _merged(self, bucket: int, rows: list[Row], changed: list[bytes]) -> list[Row]:

@@ -32,18 +32,18 @@ class Overlay:
         self._ordered: list[bytes] = []
         self._recent: list[bytes] = []
 
-    def keys(self, start: bytes = b"", end: bytes | None = None) -> list[bytes]:
-        """Return the changed keys in [start, end) in order, including deleted ones."""
+    def keys(self, start: bytes = b"", end: bytes | None = None, limit: int = 0) -> list[bytes]:
+        """Return the first `limit` (0: all) changed keys in [start, end) in order, including deleted ones."""
         if not self.values:
             return []
         if len(self.values) > len(self._ordered) + len(self._recent):
             self._sort_new_keys()
-        ordered = _between(self._ordered, start, end)
-        recent = _between(self._recent, start, end) if self._recent else self._recent
+        ordered = _between(self._ordered, start, end, limit)
+        recent = _between(self._recent, start, end, limit) if self._recent else self._recent
         if not recent:
             return ordered
         # Sorting two sorted lists only merges them.
-        return sorted(ordered + recent) if ordered else recent
+        return sorted(ordered + recent)[: limit or None] if ordered else recent
 
     def discard(self) -> None:
         """Free the changes in parts, between which other threads can run."""
@@ -75,10 +75,10 @@ class Overlay:
         assert len(ordered) + len(recent) == len(self.values), (len(ordered), len(recent), len(self.values))
 
 
-def _between(keys: list[bytes], start: bytes, end: bytes | None) -> list[bytes]:
+def _between(keys: list[bytes], start: bytes, end: bytes | None, limit: int) -> list[bytes]:
     low = bisect_left(keys, start) if start else 0
     high = len(keys) if end is None else bisect_left(keys, end, low)
-    return keys[low:high]
+    return keys[low : min(high, low + limit) if limit else high]
 
 
 class Batch:

@@ -101,33 +101,32 @@ class Reader:
                     yield rows
                 size = min(size * 4, PIECE_ROWS_MAX)
 
-    def value_pieces(
-        self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
-    ) -> Iterator[list[bytes]]:
-        """Iterate over the values of [start, end) in lists."""
-        if self.has_long_keys:
-            for rows in self.pieces(bucket, start, end, first_rows):
-                yield [value for _, value in rows]
-            return
+    def value_page(
+        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
+    ) -> tuple[list[bytes], bytes | None]:
+        """Return the first values of [start, end), and the next start or None. Only without long keys."""
+        values: list[bytes] = []
         with self._txn.cursor(self._dbs[bucket]) as cursor:
             low = first_row(start)
             if not (cursor.set_range(low) if low else cursor.first()):
-                return
+                return values, None
             high = None if end is None else rows_end(end)
             iterator = cursor.iternext(keys=False)
-            size = min(first_rows, VALUES_MAX) or PIECE_ROWS_MIN
             position = start
             while True:
-                values: list[bytes] = list(islice(iterator, size))
+                size = min(rows_max - len(values), VALUES_MAX)
+                piece: list[bytes] = list(islice(iterator, size))
                 last = cursor.key()
-                if len(values) < size or (high is not None and last >= high):
+                if len(piece) < size or (high is not None and last >= high):
                     # The range ends inside this piece. The keys are needed to find out where.
                     break
-                yield values
+                values += piece
                 position = last + AFTER
-                size = VALUES_MAX
+                if len(values) == rows_max:
+                    return values, position
         for rows in self.pieces(bucket, position, end, size):
-            yield [value for _, value in rows]
+            values += [value for _, value in rows]
+        return values, None
 
     def items(self, bucket: int, start: bytes = b"", end: bytes | None = None) -> Iterator[Row]:
         for rows in self.pieces(bucket, start, end):

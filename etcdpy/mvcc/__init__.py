@@ -1,10 +1,9 @@
 """The multi-version key-value store: ranges, transactions, compaction, hashes and watches."""
 
-from etcdpy.mvcc.errors import Compacted, CorruptStore, FutureRevision, MvccError, RangeTooLarge
+from etcdpy.mvcc.errors import Compacted, CorruptStore, FutureRevision, MvccError
 from etcdpy.mvcc.hash import HashAllJob, HashJob, HashKV
 from etcdpy.mvcc.key_index import KeyMeta
-from etcdpy.mvcc.paged_range import PagedRange
-from etcdpy.mvcc.ranges import RangeResult
+from etcdpy.mvcc.range_reader import RangeReader, RangeResult
 from etcdpy.mvcc.records import Event, EventType, Revision
 from etcdpy.mvcc.store import Store
 from etcdpy.mvcc.txn import WriteTxn
@@ -15,7 +14,7 @@ __all__ = [
     "WriteTxn",
     "WatchHub",
     "RangeResult",
-    "PagedRange",
+    "RangeReader",
     "HashAllJob",
     "HashJob",
     "HashKV",
@@ -27,5 +26,4 @@ __all__ = [
     "Compacted",
     "FutureRevision",
     "CorruptStore",
-    "RangeTooLarge",
 ]

@@ -13,9 +13,5 @@ class FutureRevision(MvccError):
     """The requested revision is higher than the store's."""
 
 
-class RangeTooLarge(Exception):
-    """A range exceeds the caller's limits of keys or bytes. `PagedRange` reads it in chunks."""
-
-
 class CorruptStore(MvccError):
     """A record in the database is malformed or missing."""

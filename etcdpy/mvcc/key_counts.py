@@ -5,8 +5,11 @@ Everything runs on one thread, so reading a million keys for a page of five hund
 
 The key space is divided into segments, and the number of live keys is stored for each: in memory in two
 lists, in the bucket COUNTS under the first key of the segment. A put that creates a key and a delete change
-one number. Counting a range adds up the segments inside it and reads only the two at its ends. A segment that
-grows too large is split in the middle; an empty one is joined to the one before it.
+one number. `RangeCount` adds up the segments inside a range and reads only the two at its ends. A segment
+that grows too large is split; an empty one is joined to the one before it.
+
+A segment may have any number of tombstones, so the search for its middle is spread over the puts that create
+keys in it. The borders of segments therefore differ between members, whose compactions differ. Sums do not.
 """
 
 from bisect import bisect_left, bisect_right
@@ -21,10 +24,20 @@ _COUNTS: Final = Bucket.COUNTS.value
 
 # Reading one segment takes a quarter of a millisecond, and ten million keys make ten thousand segments.
 SEGMENT_KEYS_MAX: Final = 2048
+# Each new key of a segment that is too large continues the search for its middle by this share of its size.
+SEARCH_STEPS: Final = 64
 
 # Stands before the start of a segment in the bucket, because the first segment starts at the empty key.
 _PREFIX: Final = b"\x00"
 _COUNT_BYTES: Final = 8
+
+
+class _Search:
+    """The progress of a split: its segment has `keys` live keys before `position`."""
+
+    def __init__(self, position: bytes) -> None:
+        self.position = position
+        self.keys = 0
 
 
 class KeyCounts:
@@ -36,6 +49,7 @@ class KeyCounts:
         self._starts: list[bytes] = []
         self._counts: list[int] = []
         self._other_view: tuple[list[bytes], list[int]] = [], []
+        self._searches: dict[bytes, _Search] = {}  # by the start of their segments
         for row, data in backend.items(_COUNTS):
             if len(data) != _COUNT_BYTES:
                 raise CorruptStore(f"a count of {len(data)} bytes")
@@ -67,8 +81,10 @@ class KeyCounts:
         segment = bisect_right(self._starts, key) - 1
         self._counts[segment] += 1
         self._store(segment)
+        if self._searches:
+            self._correct_search(segment, key, 1)
         if self._counts[segment] > self._segment_keys_max:
-            self._split(segment)
+            self._continue_split(segment)
 
     def remove(self, key: bytes) -> None:
         """Discount a key that was deleted."""
@@ -77,30 +93,26 @@ class KeyCounts:
         assert self._counts[segment] >= 0, (
             f"segment {segment} of {self.segments} has {self._counts[segment]} keys"
         )
+        if self._searches:
+            self._correct_search(segment, key, -1)
         if self._counts[segment] == 0 and segment > 0:
+            self._searches.pop(self._starts[segment], None)
             self._backend.delete(_COUNTS, _PREFIX + self._starts[segment])
             del self._starts[segment], self._counts[segment]
         else:
             self._store(segment)
 
-    def count(self, start: bytes, end: bytes | None) -> int:
-        """Return the number of live keys in [start, end)."""
-        if end is not None and end <= start:
-            return 0
-        first = bisect_right(self._starts, start) - 1
-        last = self.segments - 1 if end is None else bisect_left(self._starts, end) - 1
-        if first == last:
-            return self._count_part(first, start, end)
-        inside = sum(self._counts[first + 1 : last])
-        return self._count_part(first, start, None) + inside + self._count_part(last, self._starts[last], end)
+    def whole_segments(self, start: bytes, end: bytes | None) -> tuple[int, bytes, bytes | None]:
+        """Return live keys, start and end of all segments that are completely inside [start, end).
 
-    def _count_part(self, segment: int, start: bytes, end: bytes | None) -> int:
-        """Return the number of live keys of one segment in [start, end)."""
-        segment_end = self._end(segment)
-        if start == self._starts[segment] and (end is None or end == segment_end):
-            return self._counts[segment]
-        pieces = self._backend.value_pieces(_INDEX, start, segment_end if end is None else end)
-        return sum(map(count_live, pieces))
+        Start and end are equal if there is none.
+        """
+        starts = self._starts
+        first = bisect_left(starts, start)
+        after = len(starts) if end is None else bisect_right(starts, end) - 1
+        if first >= after:
+            return 0, start, start
+        return sum(self._counts[first:after]), starts[first], self._end(after - 1)
 
     def _end(self, segment: int) -> bytes | None:
         return self._starts[segment + 1] if segment + 1 < self.segments else None
@@ -109,19 +121,35 @@ class KeyCounts:
         count = self._counts[segment].to_bytes(_COUNT_BYTES, "big")
         self._backend.put(_COUNTS, _PREFIX + self._starts[segment], count)
 
-    def _split(self, segment: int) -> None:
-        keys = self._live_keys(self._starts[segment], self._end(segment))
-        assert len(keys) == self._counts[segment], f"{len(keys)} live keys, counted {self._counts[segment]}"
-        middle = len(keys) // 2
-        self._starts.insert(segment + 1, keys[middle])
-        self._counts[segment : segment + 1] = [middle, len(keys) - middle]
+    def _correct_search(self, segment: int, key: bytes, change: int) -> None:
+        search = self._searches.get(self._starts[segment])
+        if search is not None and key < search.position:
+            search.keys += change
+
+    def _continue_split(self, segment: int) -> None:
+        """Read the next rows of a segment, and split it if its middle is among them."""
+        start = self._starts[segment]
+        search = self._searches.pop(start, None) or _Search(start)
+        rows_max = max(self._segment_keys_max // SEARCH_STEPS, 2)
+        rows, position = self._backend.page(_INDEX, search.position, self._end(segment), rows_max)
+        for key, entry in rows:
+            if len(entry) != TOMBSTONE_BYTES:
+                if 2 * search.keys >= self._segment_keys_max:
+                    self._split(segment, key, search.keys)
+                    return
+                search.keys += 1
+        # If new keys before the position have moved the middle there, the next search starts again.
+        if position is not None:
+            search.position = position
+            self._searches[start] = search
+
+    def _split(self, segment: int, key: bytes, keys_before: int) -> None:
+        keys = self._counts[segment]
+        assert 0 < keys_before < keys, f"{keys_before} of the {keys} keys of a segment are before its middle"
+        self._starts.insert(segment + 1, key)
+        self._counts[segment : segment + 1] = [keys_before, keys - keys_before]
         self._store(segment)
         self._store(segment + 1)
-
-    def _live_keys(self, start: bytes, end: bytes | None) -> list[bytes]:
-        return [
-            key for key, entry in self._backend.items(_INDEX, start, end) if len(entry) != TOMBSTONE_BYTES
-        ]
 
     def _build(self) -> None:
         """Count the keys of a store without counts, because it is new or was just imported."""
@@ -137,7 +165,3 @@ class KeyCounts:
         if self.total:
             for segment in range(self.segments):
                 self._store(segment)
-
-
-def count_live(entries: list[bytes]) -> int:
-    return sum(len(entry) != TOMBSTONE_BYTES for entry in entries)

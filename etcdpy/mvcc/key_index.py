@@ -116,10 +116,10 @@ def decode_meta(entry: bytes) -> KeyMeta:
     return KeyMeta(create_revision, main_of(entry), version, lease)
 
 
-def encode_without_value(key: bytes, entry: bytes) -> bytes:
-    """Encode the KeyValue for a request with `keys_only`. As in etcd 3.7, it has no lease."""
-    create_revision, version, _, _ = decode_live_entry(entry)
-    return encode_key_value(key, create_revision, main_of(entry), version, b"", 0)
+def encode_without_value(key: bytes, entry: bytes, with_lease: bool = False) -> bytes:
+    """Encode the KeyValue for a request with `keys_only`. As in etcd 3.7, it usually has no lease."""
+    create_revision, version, lease, _ = decode_live_entry(entry)
+    return encode_key_value(key, create_revision, main_of(entry), version, b"", lease if with_lease else 0)
 
 
 def forget(backend: Backend, key: bytes, revision: bytes) -> None:
@@ -178,18 +178,32 @@ def entry_at(rows: Rows, newest: bytes, revision: int) -> bytes | None:
     return entry_before(rows, newest, encode_main(revision + 1))
 
 
+def live_entry_before(backend: Backend, key: bytes, bound: bytes) -> bytes | None:
+    """Return the entry of a key if it was live before an encoded revision."""
+    entry = backend.get(_INDEX, key)
+    if entry is not None and entry >= bound:
+        entry = follow_links(backend, entry, bound)[0]
+    return None if entry is None or len(entry) == TOMBSTONE_BYTES else entry
+
+
 def entry_before(rows: Rows, newest: bytes, bound: bytes) -> bytes | None:
     """Return the newest entry of a key whose encoded revision is below `bound`."""
-    entry = newest
+    return newest if newest < bound else follow_links(rows, newest, bound)[0]
+
+
+def follow_links(rows: Rows, newest: bytes, bound: bytes) -> tuple[bytes | None, int]:
+    """Return the result of `entry_before`, and the number of links that were looked up for it."""
+    entry, links = newest, 0
     while entry >= bound:
         row = rows.get(_LINKS, entry[:REVISION_BYTES])
+        links += 1
         if row is None:
-            return None
+            return None, links
         entry = row
         if len(row) in _WITH_JUMP:
             jump = row[-REVISION_BYTES:]
             entry = jump if jump >= bound else row[:-REVISION_BYTES]
-    return entry
+    return entry, links
 
 
 # Keys by lease.

@@ -52,24 +52,25 @@ class RangeCache:
                 self._seen.clear()
             self._seen.add(key)
             return
-        self._drop(key)
+        self.drop(key)
         self._cached[key] = (response, size)
         self._bytes += size
         self.is_used = True
         while self._bytes > CACHE_BYTES_MAX or len(self._cached) > CACHED_MAX:
-            self._drop(next(iter(self._cached)))
+            self.drop(next(iter(self._cached)))
 
     def invalidate(self, key: bytes) -> None:
         """Drop the responses whose range contains a key that was put or deleted."""
         for cache_key in [cache_key for cache_key in self._cached if _contains(cache_key, key)]:
-            self._drop(cache_key)
+            self.drop(cache_key)
 
     def clear(self) -> None:
         """Drop all responses."""
         for cache_key in list(self._cached):
-            self._drop(cache_key)
+            self.drop(cache_key)
 
-    def _drop(self, key: CacheKey) -> None:
+    def drop(self, key: CacheKey) -> None:
+        """Drop one response, if it is cached."""
         cached = self._cached.pop(key, None)
         if cached is not None:
             self._bytes -= cached[1]

@@ -20,6 +20,8 @@ _REVISION: Final = Struct(">QBQ")
 _MAIN: Final = Struct(">Q")
 _SEPARATOR: Final = 0x5F  # "_"
 _KEY_TAG: Final = 0x0A
+_VERSION_TAG: Final = 0x20
+_FIRST_VERSION: Final = b"\x20\x01"
 
 
 class Revision(NamedTuple):
@@ -141,3 +143,12 @@ def key_of(data: bytes) -> bytes:
     if length > 127:
         length, start = decode_varint(data, 1)
     return data[start : start + length]
+
+
+def is_first_version(data: bytes) -> bool:
+    """Whether a stored KeyValue of a put has version 1, so that the put has created its key."""
+    length, position = decode_varint(data, 1)
+    position += length
+    while position < len(data) and data[position] < _VERSION_TAG:  # create_revision and mod_revision
+        position = decode_varint(data, position + 1)[1]
+    return data.startswith(_FIRST_VERSION, position)

@@ -12,11 +12,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from etcdpy.backend import Backend, Bucket
-from etcdpy.backend.reader import AFTER, PIECE_ROWS_MIN
+from etcdpy.backend.reader import PIECE_ROWS_MIN
 from etcdpy.mvcc.compaction import Compactor, ReadHold
-from etcdpy.mvcc.errors import Compacted, FutureRevision, RangeTooLarge
+from etcdpy.mvcc.errors import Compacted, FutureRevision
 from etcdpy.mvcc.hash import HashAllJob, HashKV, HashKVJob, run_job
 from etcdpy.mvcc.history_migration import migrate_history
+from etcdpy.mvcc.index_scan import range_bound
 from etcdpy.mvcc.key_counts import SEGMENT_KEYS_MAX, KeyCounts
 from etcdpy.mvcc.key_index import (
     TOMBSTONE_BYTES,
@@ -26,13 +27,16 @@ from etcdpy.mvcc.key_index import (
     attachments,
     decode_meta,
     entry_before,
+    live_entry_before,
 )
 from etcdpy.mvcc.metrics import StoreMetrics
-from etcdpy.mvcc.paged_range import PAGE_ROWS, PagedRange
 from etcdpy.mvcc.range_cache import RangeCache
-from etcdpy.mvcc.ranges import RangeResult, Ranges, Values, range_bound, without_values
+from etcdpy.mvcc.range_count import PageCounts
+from etcdpy.mvcc.range_reader import RangeReader, RangeResult
 from etcdpy.mvcc.records import DELETE, PUT, REVISION_BYTES, Event, encode_main, is_tombstone, key_of, main_of
 from etcdpy.mvcc.txn import WriteTxn
+from etcdpy.mvcc.values import Values
+from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.wire.protobuf import encode_varint
 
 _KEY: Final = Bucket.KEY.value
@@ -42,6 +46,8 @@ _CREATE_REVISION_TAG: Final = b"\x10"
 _RECORD_PAGE_ROWS_MIN: Final = 16
 _RECORD_PAGE_ROWS_MAX: Final = 256
 _RECORD_PAGE_BYTES: Final = 2 * 1024 * 1024
+# Rows that a delete reads ahead.
+PAGE_ROWS: Final = 256
 
 
 class Store:
@@ -72,7 +78,7 @@ class Store:
         self.revision = max(1, self.compact_revision, 0 if last is None else main_of(last[0]))
         self._values = Values(backend)
         self.counts = KeyCounts(backend, segment_keys_max)
-        self._ranges = Ranges(backend, self.counts)
+        self.page_counts = PageCounts()
         self.range_cache = RangeCache()
         self.open_txn: WriteTxn | None = None
         self._hidden_txn: WriteTxn | None = None
@@ -93,6 +99,29 @@ class Store:
             return None
         return self._values.read(entry)
 
+    @property
+    def next_revision(self) -> bytes:
+        """An encoded revision between all writes so far, also of the open transaction, and all later ones."""
+        txn = self.open_txn
+        return txn.next_revision if txn is not None and txn.has_written else encode_main(self.revision + 1)
+
+    def open_range(self, request: RangeRequest, default_revision: int = 0) -> RangeReader:
+        """Start to read the range of a validated request.
+
+        Without a revision it reads the present state, which includes the writes of the open transaction so
+        far, or `default_revision` if that is given.
+
+        Raises:
+            Compacted, FutureRevision: the revision cannot be read.
+        """
+        self.metrics.ranges += 1
+        revision: int = request.revision
+        if revision <= 0:
+            revision = default_revision
+        if revision > 0:
+            self.check_revision(revision)
+        return RangeReader(self, self._values, request, revision)
+
     def range(
         self,
         key: bytes,
@@ -102,87 +131,23 @@ class Store:
         limit: int = 0,
         count_only: bool = False,
         keys_only: bool = False,
-        metas: bool = False,
-        keys_max: int = 0,
-        bytes_max: int = 0,
     ) -> RangeResult:
-        """Read the keys of [key, range_end) in key order, at most `limit` of them (0: all).
-
-        An empty range_end means one key, a single zero byte all keys from `key` on.
-
-        Raises:
-            Compacted, FutureRevision: the revision cannot be read.
-            RangeTooLarge: the result has more keys than `keys_max` or bytes than `bytes_max` (0: any number).
-        """
-        current = self.revision
-        if revision > 0:
-            try:
-                self.check_revision(revision)
-            except (Compacted, FutureRevision):
-                self.metrics.ranges += 1
-                raise
-            # In a transaction the newest entries may be ahead of `current`, so the history has to be read.
-            at = 0 if revision == current and self.open_txn is None else revision
-        else:
-            at = 0
-        if not range_end and not (at or count_only or keys_only or metas):
-            data = self.get(key)
-            return RangeResult([], 0, current) if data is None else RangeResult([data], 1, current)
-        self.metrics.ranges += 1
-        if count_only:
-            if at and range_end and keys_max and self._count(key, range_end, 0) > keys_max:
-                raise RangeTooLarge
-            return RangeResult([], self._count(key, range_end, at), current)
-        if keys_only or at or not range_end:
-            rows, count = self._rows(key, range_end, at, limit, keys_max)
-            entries = [entry for _, entry in rows]
-            kvs = without_values(rows) if keys_only else self._values.read_many(entries, bytes_max)
-        else:
-            entries, count = self._ranges.entries(key, range_bound(key, range_end), limit, keys_max)
-            kvs = self._values.read_many(entries, bytes_max)
-        return RangeResult(kvs, count, current, list(map(decode_meta, entries)) if metas else [])
-
-    def paged_range(
-        self,
-        key: bytes,
-        range_end: bytes,
-        revision: int,
-        *,
-        limit: int = 0,
-        keys_only: bool = False,
-        chunk_bytes: int,
-    ) -> PagedRange:
-        """Open a range that its caller reads in chunks.
-
-        Revision 0 in a transaction includes the writes so far, but no later ones.
-        """
-        self.metrics.ranges += 1
-        current, txn = self.revision, self.open_txn
-        if revision > 0:
-            self.check_revision(revision)
-            at = 0 if revision == current and txn is None else revision
-            before = encode_main(revision + 1)
-        else:
-            revision, at = current, 0
-            before = encode_main(current + 1) if txn is None else txn.next_revision
-        end = range_bound(key, range_end) if range_end else key + AFTER
-        total = None
-        if limit:
-            total = self._ranges.quick_count_at(key, end, at) if at else self._count(key, range_end, 0)
-        return PagedRange(
-            self.backend,
-            self._values,
-            self.compactor.hold(revision),
-            before,
-            key,
-            end,
-            limit=limit,
-            total=total,
-            keys_only=keys_only,
-            chunk_bytes=chunk_bytes,
-            rows_max=self.rows_max,
-            on_counted=lambda last, count: self._ranges.remember_next_page(last, end, revision, count),
+        """Do all steps of `open_range` at once, for tools and checks. The arguments are a request's."""
+        if not (range_end or revision or count_only or keys_only):
+            kv = self.get(key)
+            return RangeResult([], 0, self.revision) if kv is None else RangeResult([kv], 1, self.revision)
+        reader = self.open_range(
+            RangeRequest(
+                key=key,
+                range_end=range_end,
+                revision=revision,
+                limit=limit,
+                count_only=count_only,
+                keys_only=keys_only,
+            )
         )
+        kvs = reader.read_all()
+        return RangeResult(kvs, reader.count, self.revision)
 
     def index_rows(self, key: bytes, range_end: bytes) -> Iterator[Row]:
         """Yield key and index entry of all keys of a range, also of deleted ones. Writes may come between."""
@@ -225,28 +190,6 @@ class Store:
             yield from rows
             size = PAGE_ROWS
 
-    def _rows(
-        self,
-        key: bytes,
-        range_end: bytes,
-        at: int,
-        limit: int,
-        keys_max: int = 0,
-    ) -> tuple[list[Row], int]:
-        if not range_end:
-            rows = self._ranges.one(key, at)
-            return rows, len(rows)
-        end = range_bound(key, range_end)
-        if at:
-            return self._ranges.rows_at(key, end, limit, at, keys_max)
-        return self._ranges.rows(key, end, limit, keys_max)
-
-    def _count(self, key: bytes, range_end: bytes, at: int) -> int:
-        if not range_end:
-            return len(self._ranges.one(key, at))
-        end = range_bound(key, range_end)
-        return self._ranges.count_at(key, end, at) if at else self._ranges.count(key, end)
-
     def check_revision(self, revision: int) -> None:
         """Raise FutureRevision or Compacted if a revision cannot be read."""
         if revision > self.revision:
@@ -258,8 +201,8 @@ class Store:
         """Return the KeyValue of a key at a revision, None also if that cannot be read."""
         if not max(self.compact_revision, 1) <= revision <= self.revision:
             return None
-        rows = self._ranges.one(key, revision)
-        return self._values.read(rows[0][1]) if rows else None
+        entry = live_entry_before(self.backend, key, encode_main(revision + 1))
+        return None if entry is None else self._values.read(entry)
 
     def versions(self, key: bytes, before: int, limit: int) -> list[tuple[int, KeyMeta | None]]:
         """Return the readable versions of a key that are older than a revision, newest first.

@@ -19,7 +19,6 @@ from etcdpy.mvcc.key_index import (
     link,
     move_attachment,
 )
-from etcdpy.mvcc.ranges import RangeResult
 from etcdpy.mvcc.records import (
     DELETE,
     PUT,
@@ -32,8 +31,9 @@ from etcdpy.mvcc.records import (
 )
 
 if TYPE_CHECKING:
-    from etcdpy.mvcc.paged_range import PagedRange
+    from etcdpy.mvcc.range_reader import RangeReader
     from etcdpy.mvcc.store import Store
+    from etcdpy.proto.rpc_pb2 import RangeRequest
 
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
@@ -109,50 +109,10 @@ class WriteTxn:
         self._operations += 1
         return self._store.get(key)
 
-    def range(
-        self,
-        key: bytes,
-        range_end: bytes = b"",
-        *,
-        revision: int = 0,
-        limit: int = 0,
-        count_only: bool = False,
-        keys_only: bool = False,
-        metas: bool = False,
-        keys_max: int = 0,
-        bytes_max: int = 0,
-    ) -> RangeResult:
-        """As `Store.range`, with the writes so far. An older revision must be before this transaction."""
+    def open_range(self, request: "RangeRequest") -> "RangeReader":
+        """As `Store.open_range`. The result can also be read after the transaction has ended."""
         self._operations += 1
-        result = self._store.range(
-            key,
-            range_end,
-            revision=revision,
-            limit=limit,
-            count_only=count_only,
-            keys_only=keys_only,
-            metas=metas,
-            keys_max=keys_max,
-            bytes_max=bytes_max,
-        )
-        result.revision = self.revision
-        return result
-
-    def paged_range(
-        self,
-        key: bytes,
-        range_end: bytes,
-        revision: int,
-        *,
-        limit: int = 0,
-        keys_only: bool = False,
-        chunk_bytes: int,
-    ) -> "PagedRange":
-        """As `Store.paged_range`. The result can also be read after the transaction has ended."""
-        self._operations += 1
-        return self._store.paged_range(
-            key, range_end, revision, limit=limit, keys_only=keys_only, chunk_bytes=chunk_bytes
-        )
+        return self._store.open_range(request)
 
     def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
         assert key, "a key has at least one byte"

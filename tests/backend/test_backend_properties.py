@@ -128,7 +128,10 @@ class BackendMachine(RuleBasedStateMachine):
         expected = [(key, rows[key]) for key in sorted(rows) if key >= start and (end is None or key < end)]
         found = [row for piece in self.backend.pieces(bucket, start, end, first_rows) for row in piece]
         assert found == expected
-        values = [value for piece in self.backend.value_pieces(bucket, start, end) for value in piece]
+        values, position = [], start
+        while position is not None:
+            page, position = self.backend.value_page(bucket, position, end, first_rows or 200)
+            values += page
         assert values == [value for _, value in expected]
 
     @rule(bucket=BUCKETS, start=KEYS | st.just(b""), end=KEYS | st.none(), rows_max=st.integers(1, 5))

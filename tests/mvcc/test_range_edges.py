@@ -5,8 +5,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.mvcc import FutureRevision, KeyMeta
-from etcdpy.mvcc.ranges import Values
 from etcdpy.mvcc.records import key_of
+from etcdpy.mvcc.values import Values
+from etcdpy.proto.rpc_pb2 import RangeRequest
+from tests.rpc.fakes import read_range
 
 if TYPE_CHECKING:
     from tests.mvcc.conftest import Disk
@@ -71,34 +73,24 @@ def test_older_revisions(keys: "Disk") -> None:
 def test_pages_of_an_older_revision_have_the_number_of_remaining_keys(
     keys: "Disk", monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only the first page counts them, whether it is read at once or in steps."""
+    """Only the first page counts them."""
     revision = keys.store.revision
     keys.delete(b"a", b"b")
-    pages = keys.store.paged_range(b"\x00", b"\x00", revision, limit=2, keys_only=True, chunk_bytes=100)
-    found = []
-    while not pages.at_end:
-        found += [key_of(kv) for kv in pages.read()]
-    assert (len(found), pages.count, pages.has_more) == (2, len(KEYS), True)
-    monkeypatch.setattr("etcdpy.mvcc.key_counts.KeyCounts.count", None)
-    assert keys.store.range(found[-1] + b"\x00", b"\x00", revision=revision, limit=3).count == len(KEYS) - 2
-    monkeypatch.undo()
-
     start, counts, found = b"\x00", [], []
     while start:
-        # The services read one key more than they return.
-        page = keys.store.range(start, b"\x00", revision=revision, limit=3)
-        found += [key_of(kv) for kv in page.kvs[:2]]
+        page = keys.store.range(start, b"\x00", revision=revision, limit=2)
+        found += [key_of(kv) for kv in page.kvs]
         counts.append(page.count)
         start = found[-1] + b"\x00" if page.count > 2 else b""
-        monkeypatch.setattr("etcdpy.mvcc.key_counts.KeyCounts.count", None)
+        monkeypatch.setattr("etcdpy.mvcc.key_counts.KeyCounts.whole_segments", None)
     assert found == KEYS
     assert counts == list(range(len(KEYS), 0, -2))
 
 
 def test_metas_are_read_without_values(keys: "Disk") -> None:
     keys.put(b"b", b"x", 9)
-    result = keys.store.range(b"aa", b"c", keys_only=True, metas=True)
-    assert result.metas == [KeyMeta(6, 6, 1, 0), KeyMeta(7, 10, 2, 9)]
+    reader = keys.store.open_range(RangeRequest(key=b"aa", range_end=b"c", keys_only=True))
+    assert [meta for _, meta in reader.read_metas()] == [KeyMeta(6, 6, 1, 0), KeyMeta(7, 10, 2, 9)]
 
 
 def test_transaction_reads_its_writes_and_unchanged_history(keys: "Disk") -> None:
@@ -108,11 +100,11 @@ def test_transaction_reads_its_writes_and_unchanged_history(keys: "Disk") -> Non
     txn.put(b"a", b"new")
     txn.delete_range(b"b")
     assert txn.revision == revision + 1
-    assert txn.range(b"a", b"c").count == 3
-    assert txn.range(b"a", b"c", revision=revision).count == 4
-    assert txn.range(b"a", b"c", revision=revision).revision == revision + 1
+    assert read_range(txn, RangeRequest(key=b"a", range_end=b"c")).count == 3
+    assert read_range(txn, RangeRequest(key=b"a", range_end=b"c", revision=revision)).count == 4
+    assert read_range(txn, RangeRequest(key=b"a", range_end=b"c", revision=revision)).revision == revision + 1
     with pytest.raises(FutureRevision):
-        txn.range(b"a", revision=revision + 1)
+        txn.open_range(RangeRequest(key=b"a", revision=revision + 1))
     meta = txn.current(b"a")
     assert meta is not None
     assert meta.mod_revision == revision + 1

@@ -4,6 +4,7 @@ The machine writes, compacts, flushes and crashes. After a crash it opens the da
 lost operations as the log would. Every revision that is not compacted must always read the same.
 """
 
+from contextlib import closing
 from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
@@ -19,6 +20,7 @@ from etcdpy.backend import Backend, Bucket
 from etcdpy.mvcc import Compacted, FutureRevision, KeyMeta, Store
 from etcdpy.mvcc.record_import import import_records
 from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.proto.rpc_pb2 import RangeRequest
 from tests.support.groups import examples
 from tests.support.store_rows import comparable
 
@@ -198,9 +200,9 @@ class StoreMachine(RuleBasedStateMachine):
                 txn.put(*operation[1:])
                 assert KeyValue.FromString(txn.get(operation[1])).value == operation[2]
             else:
-                count = txn.range(operation[1], operation[2], count_only=True).count
+                count = self.store.range(operation[1], operation[2], count_only=True).count
                 assert txn.delete_range(*operation[1:]) == count
-                assert txn.range(operation[1], operation[2]).kvs == []
+                assert self.store.range(operation[1], operation[2]).kvs == []
         events = txn.end()
         self.backend.set_consistent(len(self.log), 1)
         return events
@@ -287,9 +289,12 @@ class StoreMachine(RuleBasedStateMachine):
             return
         everything = self.model.live(key, range_end, at)
         expected = everything[:limit] if limit else everything
-        result = self.store.range(key, range_end, revision=revision, limit=limit, metas=True)
+        result = self.store.range(key, range_end, revision=revision, limit=limit)
         assert result.kvs == [kv.SerializeToString() for kv in expected]
-        assert result.metas == [
+        request = RangeRequest(key=key, range_end=range_end, revision=revision, limit=limit, keys_only=True)
+        with closing(self.store.open_range(request)) as reader:
+            metas = [meta for _, meta in reader.read_metas()]
+        assert metas == [
             KeyMeta(kv.create_revision, kv.mod_revision, kv.version, kv.lease) for kv in expected
         ]
         assert (result.count, result.revision) == (len(everything), self.model.revision)

@@ -53,30 +53,59 @@ def is_in_range(key: bytes, start: bytes, range_end: bytes) -> bool:
     return start <= key and (range_end == b"\0" or key < range_end)
 
 
-class ModelPages:
-    """The result of a range, returned in pages of one key."""
+class ModelReader:
+    """The result of a request, computed at once and returned in one chunk."""
 
-    def __init__(self, found: ModelRange) -> None:
-        self._kvs = found.kvs
+    rows = 0
+    rows_max = 1
+
+    def __init__(self, found: ModelRange, request: pb.RangeRequest) -> None:
+        kvs = [] if request.count_only else [KeyValue.FromString(kv) for kv in found.kvs]
+        mod_min, mod_max = request.min_mod_revision, request.max_mod_revision
+        create_min, create_max = request.min_create_revision, request.max_create_revision
+        if mod_min or mod_max or create_min or create_max:
+            kvs = [kv for kv in kvs if mod_min <= kv.mod_revision <= (mod_max or kv.mod_revision)]
+            kvs = [kv for kv in kvs if create_min <= kv.create_revision <= (create_max or kv.create_revision)]
+        elif request.limit > 0 and not request.sort_order:
+            kvs = kvs[: request.limit + 1]
+        name = ["key", "version", "create_revision", "mod_revision", "value"][request.sort_target]
+        kvs.sort(key=lambda kv: getattr(kv, name), reverse=request.sort_order == pb.RangeRequest.DESCEND)
         self.count = found.count
-        self.has_more = len(found.kvs) < found.count
-        self.rewind()
-
-    def rewind(self) -> None:
-        self._position = 0
+        self.has_more = 0 < request.limit < len(kvs)
+        self._found = kvs[: request.limit] if self.has_more else kvs
+        self._request = request
+        self.at_end = False
 
     def close(self) -> None: ...
 
-    @property
-    def at_end(self) -> bool:
-        return self._position >= len(self._kvs)
+    def read(self, keys_max: int = 0, bytes_max: int = 0) -> list[bytes]:
+        kvs = [kv for _, kv in self.read_metas()]
+        if self._request.keys_only:
+            kvs = [without_value(kv, self._request.sort_target == pb.RangeRequest.VALUE) for kv in kvs]
+        return [kv.SerializeToString() for kv in kvs]
 
-    def read(self) -> list[bytes]:
-        self._position += 1
-        return self._kvs[self._position - 1 : self._position]
+    def read_metas(self, keys_max: int = 0) -> list[tuple[bytes, KeyValue]]:
+        self.at_end = True
+        return [(kv.key, kv) for kv in self._found]
 
-    def read_metas(self) -> list[tuple[bytes, KeyValue]]:
-        return [(kv.key, kv) for kv in map(KeyValue.FromString, self.read())]
+
+@dataclass
+class RangeContent:
+    """The content of a RangeResponse."""
+
+    kvs: list[bytes]
+    count: int
+    more: bool
+    revision: int
+
+
+def read_range(store: Any, request: pb.RangeRequest) -> RangeContent:
+    """Do all steps of a read on a store, a transaction or the model."""
+    reader, kvs = store.open_range(request), []
+    while not reader.at_end:
+        kvs += reader.read()
+    reader.close()
+    return RangeContent(kvs, reader.count, reader.has_more, store.revision)
 
 
 class ModelStore:
@@ -100,11 +129,7 @@ class ModelStore:
         range_end: bytes = b"",
         *,
         revision: int = 0,
-        limit: int = 0,
         count_only: bool = False,
-        keys_only: bool = False,
-        keys_max: int = 0,
-        bytes_max: int = 0,
     ) -> ModelRange:
         if revision > self.committed_revision:
             raise FutureRevision
@@ -115,15 +140,10 @@ class ModelStore:
         count = len(kvs)
         if count_only:
             kvs = []
-        if limit:
-            kvs = kvs[:limit]
-        if keys_only:
-            kvs = [without_value(kv) for kv in kvs]
         return ModelRange([kv.SerializeToString() for kv in kvs], count, self.revision)
 
-    def paged_range(self, key: bytes, range_end: bytes, revision: int, **options: Any) -> ModelPages:
-        options.pop("chunk_bytes")
-        return ModelPages(self.range(key, range_end, revision=revision, **options))
+    def open_range(self, request: pb.RangeRequest) -> ModelReader:
+        return ModelReader(self.range(request.key, request.range_end, revision=request.revision), request)
 
     def begin(self) -> ModelStore:
         assert self.committed_revision == self.revision
@@ -170,11 +190,12 @@ class ModelStore:
         self.compact_revision = revision
 
 
-def without_value(kv: KeyValue) -> KeyValue:
+def without_value(kv: KeyValue, with_lease: bool) -> KeyValue:
     copy = KeyValue()
     copy.CopyFrom(kv)
     copy.ClearField("value")
-    copy.ClearField("lease")
+    if not with_lease:
+        copy.ClearField("lease")
     return copy
 
 

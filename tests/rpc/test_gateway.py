@@ -119,8 +119,8 @@ async def test_large_range_is_read_and_encoded_in_steps(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Other clients are served between the steps."""
-    monkeypatch.setattr("etcdpy.rpc.services.kv._RESPONSE_LIMITS", ((0, 0), (10, 1 << 20)))
-    monkeypatch.setattr("etcdpy.mvcc.paged_range.PAGE_ROWS", 7)
+    monkeypatch.setattr("etcdpy.rpc.services.paged_reads.RESPONSE_KEYS_MAX", 10)
+    monkeypatch.setattr("etcdpy.mvcc.range_reader.STEP_ROWS_MAX", 7)
     monkeypatch.setattr("etcdpy.rpc.http.gateway.SLICE_S", 0.0)
     member = port_member()
     for number in range(100):

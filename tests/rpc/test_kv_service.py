@@ -9,9 +9,8 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.rpc.services.kv import KV
-from etcdpy.server.apply.ranges import read_range
 from etcdpy.server.errors import LeaderChanged
-from tests.rpc.fakes import FakeConfig, FakeMember, RecordingCall
+from tests.rpc.fakes import FakeConfig, FakeMember, RecordingCall, read_range
 from tests.rpc.harness import CallFailed, run_async, serving_member
 
 RANGE = "/etcdserverpb.KV/Range"
@@ -366,8 +365,8 @@ async def test_cancelled_range_stream_does_not_delay_compaction() -> None:
 @pytest.fixture
 def small_responses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Treat responses with more than ten keys as large."""
-    monkeypatch.setattr("etcdpy.rpc.services.kv._RESPONSE_LIMITS", ((0, 0), (10, 1 << 20)))
-    monkeypatch.setattr("etcdpy.mvcc.paged_range.PAGE_ROWS", 7)
+    monkeypatch.setattr("etcdpy.rpc.services.paged_reads.RESPONSE_KEYS_MAX", 10)
+    monkeypatch.setattr("etcdpy.mvcc.range_reader.STEP_ROWS_MAX", 7)
 
 
 @pytest.mark.usefixtures("small_responses")

@@ -15,12 +15,10 @@ from etcdpy.mvcc import Compacted, FutureRevision, Store
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.server.apply.compares import RangeCompares
-from etcdpy.server.apply.range_steps import open_range
-from etcdpy.server.apply.ranges import read_range
 from etcdpy.server.apply.request_checks import check_txn
 from etcdpy.server.apply.txn import read_txn
 from etcdpy.server.errors import KeyNotFound, ServerError
-from tests.rpc.fakes import FakeMember, ModelStore
+from tests.rpc.fakes import FakeMember, ModelStore, read_range
 from tests.rpc.harness import run_async, serving_member
 from tests.rpc.test_txn import NullBackend, delete, get, nested, put
 from tests.support.applying import apply_txn
@@ -33,6 +31,7 @@ if TYPE_CHECKING:
 TXN = "/etcdserverpb.KV/Txn"
 KEYS = st.integers(0, 30).map(lambda number: b"k%02d" % number)
 ENDS = KEYS | st.sampled_from([b"", b"\0", b"z"])
+VALUES = [b"", b"\0", b"\0\0", b"\0\xff", b"1", b"10", b"2"]
 REVISIONS = st.sampled_from([0, 0, 0, -1, 2, 5, 20])
 
 
@@ -79,17 +78,16 @@ txns = st.builds(
 
 @pytest.fixture
 def small_responses(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Read ranges with more than three keys after the Txn, in pages of seven keys."""
-    monkeypatch.setattr("etcdpy.server.apply.txn.RESPONSE_KEYS_MAX", 3)
-    monkeypatch.setattr("etcdpy.mvcc.paged_range.PAGE_ROWS", 7)
-    monkeypatch.setattr("etcdpy.server.apply.range_steps.CHUNK_KEYS_MAX", 5)
+    """Read in steps of four rows, and collect no more than forty keys of a response."""
+    monkeypatch.setattr("etcdpy.mvcc.range_reader.STEP_ROWS_MAX", 4)
+    monkeypatch.setattr("etcdpy.rpc.services.paged_reads.RESPONSE_KEYS_MAX", 40)
 
 
 @pytest.fixture
 def stores(tmp_path: Path) -> Iterator[tuple[Store, ModelStore]]:
     """The store, and a simple model of it that reads everything at once."""
     backend = Backend.open(tmp_path / "db", sync=False)
-    yield Store(backend), ModelStore()
+    yield Store(backend, segment_keys_max=4), ModelStore()
     backend.close()
 
 
@@ -136,21 +134,26 @@ def test_later_writes_are_not_in_the_response(
     max_examples=examples(200), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )
 @given(request=ranges())
-def test_range_read_in_steps_equals_range_read_at_once(
+def test_range_read_in_steps_equals_the_model(
     stores: tuple[Store, ModelStore], request: pb.RangeRequest
 ) -> None:
     store = stores[0]
     if store.revision == 1:
         for number in range(60):
-            execute(store, pb.TxnRequest(success=[put(b"k%02d" % (number * 7 % 30), b"%d" % (number % 7))]))
-    expected = read_range(store, request)
-    pages = open_range(store, request)
-    for _ in range(2):
+            key, value = (
+                b"k%02d" % (number * 7 % 30),
+                VALUES[number % 7],
+            )
+            for one in stores:
+                execute(one, pb.TxnRequest(success=[delete(key) if number % 11 == 0 else put(key, value)]))
+    expected = read_range(stores[1], request)
+    pages = store.open_range(request)
+    for keeps_order in (True, False, True):
         kvs: list[bytes] = []
         while not pages.at_end:
             kvs += pages.read()
         assert (kvs, pages.count, pages.has_more) == (expected.kvs, expected.count, expected.more)
-        pages.rewind()
+        pages.rewind(keeps_order)
     pages.close()
 
 

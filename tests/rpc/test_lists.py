@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.rpc.grpc.response_encoding import LIST_BYTES_MIN
 from etcdpy.rpc.services import Health, make_router
-from etcdpy.server.apply.ranges import read_range
+from etcdpy.rpc.services.kv import KV
 from tests.http2 import wire
-from tests.rpc.fakes import FakeMember
+from tests.rpc.fakes import FakeMember, RecordingCall, read_range
 from tests.rpc.grpc_wire import MemoryClient, pack_message
 from tests.rpc.harness import run_async, serving_member
 
@@ -161,3 +163,41 @@ def test_unread_lists_count_in_full_for_their_connection() -> None:
         client.body(stream_id, pack_message(ALL.SerializeToString()), end=True)
     assert client.engine.queued_bytes == 10 * size
     assert wire.GOAWAY not in {one.kind for one in client.control}
+
+
+def start_lists(member: FakeMember, number: int, request: pb.RangeRequest = ALL) -> list[RecordingCall]:
+    calls = [RecordingCall() for _ in range(number)]
+    service = KV(member)
+    for call in calls:
+        service.read_range(call, request, lambda success: None)
+    return calls
+
+
+async def responses_of(calls: list[RecordingCall]) -> list[pb.RangeResponse]:
+    while not all(call.closed for call in calls):
+        await asyncio.sleep(0)
+    return [pb.RangeResponse.FromString(call.sent[0]) for call in calls]
+
+
+@run_async
+async def test_equal_requests_wait_for_a_list_that_is_being_read() -> None:
+    member = member_with_keys()
+    store = member.state.store
+    store.rows_max = 20
+    before = expected_response(member)
+    early = start_lists(member, 10)
+    assert len(store.range_cache.get((b"k", b"l", 0, False)).followers) == 8
+    member.write(b"k0299", b"changed")
+    late = start_lists(member, 2)
+    assert await responses_of(early) == [before] * 10
+    assert await responses_of(late + start_lists(member, 1)) == [expected_response(member)] * 3
+    assert all(call.closed for call in start_lists(member, 1)), "the list is not cached"
+
+
+@run_async
+async def test_waiting_requests_are_answered_if_the_reading_one_is_cancelled() -> None:
+    member = member_with_keys()
+    member.state.store.rows_max = 20
+    calls = start_lists(member, 4)
+    calls.pop(1).cancel()
+    assert await responses_of(calls) == [expected_response(member)] * 3

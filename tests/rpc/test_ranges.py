@@ -5,16 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
 from etcdpy.backend import Backend
 from etcdpy.mvcc import Compacted, FutureRevision, Store
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
-from etcdpy.server.apply.ranges import RangeContent, read_range
-from tests.rpc.fakes import ModelStore
-from tests.support.groups import examples
+from tests.rpc.fakes import ModelStore, RangeContent, read_range
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -148,56 +144,3 @@ def test_keys_only_returns_no_values_and_leases(store: ModelStore, target: str) 
     # When sorting by value, etcd 3.7 reads whole key-values, and the lease stays in the response.
     assert {kv.lease for kv in found} == {11 if target == "VALUE" else 0}
     assert keys(response) == {"KEY": b"edcba", "VALUE": b"bacde", "MOD": b"bedca"}[target]
-
-
-def expected_response(store: ModelStore, request: RangeRequest) -> tuple[list[bytes], bool]:
-    """Compute the expected keys and `more` with a simple implementation."""
-    found = [KeyValue.FromString(kv) for kv in store.range(request.key, request.range_end).kvs]
-    bounded = [
-        kv
-        for kv in found
-        if (not request.min_mod_revision or kv.mod_revision >= request.min_mod_revision)
-        and (not request.max_mod_revision or kv.mod_revision <= request.max_mod_revision)
-        and (not request.min_create_revision or kv.create_revision >= request.min_create_revision)
-        and (not request.max_create_revision or kv.create_revision <= request.max_create_revision)
-    ]
-    if bounded == found and request.sort_order == RangeRequest.NONE and request.limit > 0:
-        filters = (
-            request.min_mod_revision,
-            request.max_mod_revision,
-            request.min_create_revision,
-            request.max_create_revision,
-        )
-        if not any(filters):
-            bounded = bounded[: request.limit + 1]
-    names = {0: "key", 1: "version", 2: "create_revision", 3: "mod_revision", 4: "value"}
-    name = names[request.sort_target]
-    if request.sort_target or request.sort_order:
-        bounded.sort(key=lambda kv: getattr(kv, name), reverse=request.sort_order == RangeRequest.DESCEND)
-    more = 0 < request.limit < len(bounded)
-    return [kv.key for kv in (bounded[: request.limit] if more else bounded)], more
-
-
-@settings(derandomize=True, max_examples=examples(200), deadline=None)
-@given(
-    puts=st.lists(st.tuples(st.sampled_from(b"abcdef"), st.binary(max_size=2)), max_size=12),
-    limit=st.integers(-1, 7),
-    order=st.integers(0, 2),
-    target=st.sampled_from([0, 2, 3]),  # the order of equal values is not defined
-    bounds=st.lists(st.sampled_from([0, 0, 2, 3, 5, 8]), min_size=4, max_size=4),
-)
-def test_every_combination_equals_the_simple_implementation(
-    puts: list[tuple[int, bytes]], limit: int, order: int, target: int, bounds: list[int]
-) -> None:
-    store = ModelStore()
-    for key, value in puts:
-        store.begin().put(bytes((key,)), value)
-        store.end()
-    request = RangeRequest(key=b"b", range_end=b"\0", limit=limit)
-    request.sort_order, request.sort_target = order, target  # type: ignore[assignment]
-    request.min_mod_revision, request.max_mod_revision = bounds[0], bounds[1]
-    request.min_create_revision, request.max_create_revision = bounds[2], bounds[3]
-    response = read_range(store, request)
-    found = [KeyValue.FromString(kv).key for kv in response.kvs]
-    assert (found, response.more) == expected_response(store, request)
-    assert response.count == store.range(b"b", b"\0", count_only=True).count

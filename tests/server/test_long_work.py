@@ -11,6 +11,7 @@ import pytest
 from etcdpy import embed
 from etcdpy.client import AsyncClient
 from etcdpy.mvcc import Compacted, Store
+from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.compaction import COMPACTION_HOLD_S_MAX
 from etcdpy.server.errors import TooManyRequests
 from etcdpy.server.snapshots import SNAPSHOT_FILES_MAX, SnapshotExpired, SnapshotReader, SnapshotWriter
@@ -137,7 +138,7 @@ async def test_a_compaction_waits_for_a_read_for_a_limited_time(server: Server, 
     for number in range(100):
         await client.put(f"{number:03}", "old")
     store = server.member.state.store
-    quick, slow = (store.paged_range(b"\0", b"\0", 0, chunk_bytes=100) for _ in range(2))
+    quick, slow = (store.open_range(pb.RangeRequest(key=b"\0", range_end=b"\0")) for _ in range(2))
     for number in range(100):
         await client.put(f"{number:03}", "new")
     await client.compact(store.revision)
@@ -162,7 +163,7 @@ async def test_a_compaction_does_not_wait_for_a_read_if_the_database_is_nearly_f
 ) -> None:
     state = server.member.state
     await client.put("key", "old")
-    unread = state.store.paged_range(b"\0", b"\0", 0, chunk_bytes=100)
+    unread = state.store.open_range(pb.RangeRequest(key=b"\0", range_end=b"\0"))
     await client.put("key", "new")
     state.quota.limit_bytes = state.backend.size_in_use_bytes
     await client.compact(state.store.revision, physical=True)

@@ -48,7 +48,7 @@ class State:
 
     def contents(self):
         store = self.store
-        counts = [store.counts.count(KEYS[start], KEYS[start + 15]) for start in (0, 11, 24)]
+        counts = [store.range(KEYS[start], KEYS[start + 15], count_only=True).count for start in (0, 11, 24)]
         return (
             store.revision,
             store.range(b"\0", b"\0").kvs,

@@ -168,7 +168,7 @@ def answer_of(backend: Any, bucket: int, name: str, arguments: list[Any]) -> Any
             return None
         return (
             list(backend.items(bucket, start, end)),
-            [value for piece in backend.value_pieces(bucket, start, end) for value in piece],
+            backend.value_page(bucket, start, end, 1000)[0],
             backend.get(bucket, start),
             backend.get_many(bucket, [start, b"nobody"]),
             backend.last(bucket),

@@ -104,7 +104,7 @@ class EncodedList:
 
 def encode_list(kvs: Sequence[bytes], count: int, more: bool) -> EncodedList:
     """Encode a RangeResponse as parts, without copying the key-values."""
-    parts = list(chain.from_iterable(zip(map(_KVS.__getitem__, map(len, kvs)), kvs, strict=True)))
+    parts = kv_fields(kvs)
     parts.append(range_tail(count, more))
     return EncodedList(parts, sum(map(len, parts)))
 
@@ -115,9 +115,14 @@ def range_tail(count: int, more: bool) -> bytes:
     return tail + b"\x20" + encode_varint(count) if count else tail
 
 
+def kv_fields(kvs: Sequence[bytes]) -> list[bytes]:
+    """Return the key-values, each behind its tag and length as a field of a RangeResponse."""
+    return list(chain.from_iterable(zip(map(_KVS.__getitem__, map(len, kvs)), kvs, strict=True)))
+
+
 def encode_kvs(kvs: Sequence[bytes]) -> list[bytes]:
     """Encode key-values as fields of a RangeResponse. Large ones are not copied."""
-    parts = list(chain.from_iterable(zip(map(_KVS.__getitem__, map(len, kvs)), kvs, strict=True)))
+    parts = kv_fields(kvs)
     return [b"".join(parts)] if sum(map(len, parts)) < JOINED_BYTES_MAX else parts
 
 

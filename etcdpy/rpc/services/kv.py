@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-from etcdpy.mvcc import MvccError, RangeTooLarge
+from etcdpy.mvcc import MvccError
+from etcdpy.mvcc.ranking import has_filters, is_key_order
 from etcdpy.proto.rpc_pb2 import CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from etcdpy.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
 from etcdpy.rpc.grpc.permissions import check_admin, check_read, check_txn_read
@@ -20,19 +21,12 @@ from etcdpy.rpc.grpc.response_encoding import (
 )
 from etcdpy.rpc.grpc.router import Kind, Method, OnLearner
 from etcdpy.rpc.services.base import Service
-from etcdpy.rpc.services.paged_reads import (
-    RESPONSE_BYTES_MAX,
-    RESPONSE_KEYS_MAX,
-    RangeStream,
-    is_single_response,
-    send_large_range,
-    send_single_message,
-    send_txn_response,
-)
+from etcdpy.rpc.services.long_range import LongRange
+from etcdpy.rpc.services.paged_reads import ResponseMemory, send_txn_response
 from etcdpy.rpc.services.range_compare_txn import RangeCompareTxn
+from etcdpy.rpc.services.range_stream import RangeStream
 from etcdpy.server.apply.fast_requests import COMPARES_MAX, fast_decode_put, fast_decode_txn
-from etcdpy.server.apply.large_txn_response import LargeTxnResponse
-from etcdpy.server.apply.ranges import has_filters, is_key_order, read_range
+from etcdpy.server.apply.large_txn_response import LargeTxnResponse, OpenRange
 from etcdpy.server.apply.request_checks import (
     check_delete,
     check_put,
@@ -53,16 +47,13 @@ if TYPE_CHECKING:
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.proposals import Result
 
-# The most keys and bytes that a response may hold in memory (0: no limit), by `call.supports_long_reply`:
-# larger responses are sent while they are read, if the transport can do that.
-_RESPONSE_LIMITS: Final[tuple[tuple[int, int], ...]] = ((0, 0), (RESPONSE_KEYS_MAX, RESPONSE_BYTES_MAX))
-
 
 class KV(Service):
     """Requests on keys. Reads use the store directly; writes are proposed, and their results are sent."""
 
     def __init__(self, member: MemberView) -> None:
         super().__init__(member)  # written out: see docs/performance.md, "Compiled"
+        self._memory = ResponseMemory()
 
     def methods(self) -> list[Method]:
         """Return the methods of this service for the router."""
@@ -141,22 +132,53 @@ class KV(Service):
         store = self._member.state.store
         cache_key = _range_cache_key(request)
         cached = None if cache_key is None else store.range_cache.get(cache_key)
-        if isinstance(cached, EncodedList):
-            store.metrics.ranges += 1
-            on_read(True)
-            call.reply_parts(self.header(store.revision), cached.parts, cached.size)
+        if cached is None:
+            self._start_range(call, request, cache_key, on_read)
+        elif isinstance(cached, EncodedList):
+            self._send_shared(call, request, store.revision, on_read, cached)
+        else:
+            assert isinstance(cached, LongRange), f"a {type(cached).__name__} in the range cache"
+            send = partial(self._send_shared, call, request, store.revision, on_read)
+            cached.followers.append(lambda encoded: run_read(call, partial(send, encoded)))
+
+    def _send_shared(
+        self,
+        call: Call,
+        request: RangeRequest,
+        revision: int,
+        on_read: Callable[[bool], None],
+        encoded: EncodedList | None,
+    ) -> None:
+        """Respond with the result of an equal request, or read the range if that has left none."""
+        if encoded is None:
+            self._start_range(call, request, None, on_read)
             return
-        try:
-            found = read_range(store, request, *_RESPONSE_LIMITS[call.supports_long_reply])
-        except RangeTooLarge:
-            send_large_range(self._member, self.header, call, request, on_read)
-            return
+        self._member.state.store.metrics.ranges += 1
         on_read(True)
-        header, kvs = self.header(found.revision), found.kvs
-        if sum(map(len, kvs)) < LIST_BYTES_MIN:
-            call.reply(encode_range(header, kvs, found.count, found.more))
+        call.reply_parts(self.header(revision), encoded.parts, encoded.size)
+
+    def _start_range(
+        self, call: Call, request: RangeRequest, cache_key: CacheKey | None, on_read: Callable[[bool], None]
+    ) -> None:
+        """Do the first step of a read. Respond if it is the last one."""
+        store = self._member.state.store
+        reader = store.open_range(request)
+        try:
+            kvs = reader.read()
+        except FAULTS:
+            reader.close()
+            raise
+        header = self.header(store.revision)
+        if not reader.at_end:
+            opened = OpenRange(store.revision, reader, kvs)
+            LongRange(self._member, call, header, opened, self._memory, cache_key, on_read)
             return
-        encoded = encode_list(kvs, found.count, found.more)
+        reader.close()
+        on_read(True)
+        if sum(map(len, kvs)) < LIST_BYTES_MIN:
+            call.reply(encode_range(header, kvs, reader.count, reader.has_more))
+            return
+        encoded = encode_list(kvs, reader.count, reader.has_more)
         if cache_key is not None:
             store.range_cache.add(cache_key, encoded, encoded.size)
         call.reply_parts(header, encoded.parts, encoded.size)
@@ -173,10 +195,7 @@ class KV(Service):
         def read() -> None:
             if self._member.state.auth.is_enabled:
                 check_read(self._member, call, request.key, request.range_end)
-            start = (
-                send_single_message if is_single_response(self._member.state.store, request) else RangeStream
-            )
-            start(self._member, self.header, call, request)
+            RangeStream(self._member, self.header, call, request)
 
         self._run_read(call, read, is_serializable=request.serializable)
 
@@ -214,7 +233,7 @@ class KV(Service):
                 check_txn_read(member, call, request)
             store = member.state.store
             if any(compare.range_end for compare in request.compare):
-                RangeCompareTxn(member, self.header, call, request, on_read)
+                RangeCompareTxn(member, self.header, call, request, self._memory, on_read)
                 return
             ranges_before = store.metrics.ranges
             response = read_txn(store, request)
@@ -223,13 +242,13 @@ class KV(Service):
             on_read(not isinstance(fault, MvccError))  # etcd counts a missing permission as a success
             raise
         on_read(True)
-        send_txn_response(member, self.header(store.revision), call, response)
+        send_txn_response(member, self.header(store.revision), call, response, self._memory)
 
     def _send_txn_result(self, call: Call, result: Result) -> None:
         """Send the result of a Txn, whose ranges may be too large to be read at once."""
         response = result.response
         if isinstance(response, LargeTxnResponse):
-            send_txn_response(self._member, self.header(result.revision), call, response)
+            send_txn_response(self._member, self.header(result.revision), call, response, self._memory)
         else:
             self.send_result(call, result)
 

@@ -1,8 +1,8 @@
-"""Responses that are sent while their keys are read: RangeStream, and large responses to Range and Txn.
+"""Responses to Range and Txn whose keys are read in several steps of the member's scheduler.
 
-The keys are read in chunks, each in a step of the member's scheduler, and only as fast as the client
-receives them. The response to a Range or a Txn is one message, and gRPC sends the length first. So the keys
-are read twice: once to measure them, once to send them.
+Such a response is one message, and gRPC sends its length first. It is collected in memory while it is read.
+If it becomes too large for that, the rest is only measured. Then the keys are read a second time, only as
+fast as the client receives them.
 """
 
 from __future__ import annotations
@@ -10,34 +10,31 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.mvcc import MvccError
-from etcdpy.mvcc.paged_range import FIRST_CHUNK_KEYS
-from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.rpc.grpc.errors import FAULTS, REPLY_BYTES_MAX, reply_too_large, to_rpc_error
-from etcdpy.rpc.grpc.permissions import check_read
-from etcdpy.rpc.grpc.response_encoding import encode_kvs, encode_range, range_tail
+from etcdpy.rpc.grpc.response_encoding import EncodedList, encode_kvs, kv_fields, range_tail
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
-from etcdpy.server.apply.range_steps import open_range
-from etcdpy.server.apply.ranges import read_range
 from etcdpy.server.errors import Stopped
 from etcdpy.wire.protobuf import encode_field, encode_varint
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
-    from etcdpy.mvcc import Store
     from etcdpy.proto.rpc_pb2 import TxnResponse
     from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.member_view import MemberView
-    from etcdpy.server.apply.range_steps import Pages
+    from etcdpy.server.apply.large_txn_response import OpenRange
+    from etcdpy.server.apply.ranges import Reader
 
-# Smaller responses are built in memory, which is faster.
+# Smaller responses are collected in memory, which is faster.
 RESPONSE_BYTES_MAX: Final = 16 << 20
+TXN_RESPONSE_BYTES_MAX: Final = 1 << 20
 RESPONSE_KEYS_MAX: Final = 1 << 16
+# All responses that are being collected. Further ones are read twice.
+COLLECTED_BYTES_MAX: Final = 4 * RESPONSE_BYTES_MAX
 # With more unsent bytes than this, the next chunk is read when the client has received some of them.
 PENDING_BYTES_MAX: Final = 1 << 20
+CHUNK_BYTES: Final = 1 << 18
 
-_RANGE_RESPONSE = b"\x0a"  # RangeStreamResponse.range_response = 1
 _HEADER = b"\x0a"  # header = 1 in all responses
 _EMPTY_HEADER = b"\x0a\x00"
 _SUCCEEDED = b"\x10\x01"  # TxnResponse.succeeded = 2
@@ -46,30 +43,11 @@ _RESPONSE_RANGE = b"\x0a"  # ResponseOp.response_range = 1
 _RESPONSE_TXN = b"\x22"  # ResponseOp.response_txn = 4
 
 
-def is_single_response(store: Store, request: RangeRequest) -> bool:
-    """Whether the response to a RangeStream is one message: a count, or a short range with a sort target.
+class ResponseMemory:
+    """The bytes of the responses that a member is collecting. The port does not count them yet."""
 
-    With a sort target but no order, etcd sorts each message separately, so that a response of several
-    messages repeats and misses keys. Here such a response is sent in the order of the keys.
-    """
-    if request.count_only:
-        return True
-    if request.sort_target == RangeRequest.KEY:
-        return False
-    keys = store.range(request.key, request.range_end, revision=request.revision, count_only=True).count
-    return keys <= FIRST_CHUNK_KEYS or 0 < request.limit <= FIRST_CHUNK_KEYS
-
-
-def send_single_message(
-    member: MemberView, header: Callable[[int], bytes], call: Call, request: RangeRequest
-) -> None:
-    """Respond to a RangeStream with one message."""
-    started = member.clock()
-    found = read_range(member.state.store, request)
-    member.metrics.reads.observe(member.clock() - started)
-    body = encode_range(header(found.revision), found.kvs, found.count, found.more)
-    call.send(encode_field(_RANGE_RESPONSE, body))
-    call.finish()
+    def __init__(self) -> None:
+        self.used = 0
 
 
 class PagedRead:
@@ -83,20 +61,20 @@ class PagedRead:
         self,
         member: MemberView,
         call: Call,
-        ranges: Sequence[Pages],
+        readers: Sequence[Reader],
         on_read: Callable[[bool], None] | None = None,
     ) -> None:
         self._member = member
         self._call = call
         self._store = member.state.store
-        self._ranges = ranges
+        self._readers = readers
         self._on_read = on_read
         self._is_scheduled = False
         call.on_cancel = self._close
 
     def _close(self) -> None:
-        for pages in self._ranges:
-            pages.close()
+        for reader in self._readers:
+            reader.close()
         self._report_read(success=False)
 
     def _report_read(self, *, success: bool) -> None:
@@ -113,6 +91,7 @@ class PagedRead:
     def _run(self, step: Callable[[], None]) -> None:
         self._is_scheduled = False
         if self._call.closed:
+            self._close()
             return
         try:
             if self._member.state.store is not self._store:
@@ -128,34 +107,34 @@ class PagedRead:
 
 
 class MeasuredRange:
-    """A range whose size as fields of a RangeResponse is computed before the key-values are sent."""
+    """A range of a response.
 
-    def __init__(self, pages: Pages) -> None:
-        self.pages = pages
+    Attributes:
+        size: that of the key-values so far, as fields of a RangeResponse.
+        fields: these fields in parts, while the response is collected.
+    """
+
+    def __init__(self, reader: Reader) -> None:
+        self.reader = reader
         self.size = 0
-        self.tail = b""
-        """The encoded fields after the key-values. Set when all key-values have been measured."""
+        self.fields: list[bytes] = []
 
-    def measure_chunk(self) -> bool:
-        """Add the size of the next chunk. Return whether there are more chunks."""
-        pages = self.pages
-        sizes = list(map(len, pages.read()))
-        self.size += sum(sizes) + sum(1 + len(encode_varint(size)) for size in sizes)
-        if not pages.at_end:
-            return True
-        self.tail = range_tail(pages.count, pages.has_more)
-        pages.rewind()
-        return False
+    @property
+    def tail(self) -> bytes:
+        """The encoded fields after the key-values; known when all of them have been measured."""
+        return range_tail(self.reader.count, self.reader.has_more)
 
 
 Part = bytes | MeasuredRange
 
 
 class LargeResponse(PagedRead):
-    """A response of one message of any size, which is read twice: to compute its length, and to send it.
+    """A response of one message of any size.
 
     Args:
-        make_parts: called with the measured ranges; returns the parts of the message in their order.
+        head: the encoded header of the message.
+        make_parts: called with the measured ranges; returns the other parts of the message in their order.
+        bytes_max: a larger response is read twice, if the transport can send it while it is read.
         on_read: see PagedRead; the ranges count as read when they have been measured.
     """
 
@@ -163,29 +142,85 @@ class LargeResponse(PagedRead):
         self,
         member: MemberView,
         call: Call,
-        ranges: Sequence[Pages],
+        head: bytes,
+        ranges: Sequence[OpenRange],
         make_parts: Callable[[Sequence[MeasuredRange]], list[Part]],
+        memory: ResponseMemory,
+        bytes_max: int,
         on_read: Callable[[bool], None] | None = None,
     ) -> None:
-        super().__init__(member, call, ranges, on_read)
+        super().__init__(member, call, [one.reader for one in ranges], on_read)
+        self._head = head
         self._make_parts = make_parts
-        self._measured = [MeasuredRange(pages) for pages in ranges]
+        self._memory = memory
+        self._bytes_max = bytes_max
+        self._is_collecting = True
+        self._collected_bytes = 0
+        self._collected_keys = 0
+        self._measured = [MeasuredRange(one.reader) for one in ranges]
         self._unmeasured: deque[MeasuredRange] = deque(self._measured)
+        for measured, one in zip(self._measured, ranges, strict=True):
+            self._add(measured, one.kvs)
+            one.kvs.clear()
         self._schedule(self._measure_next)
 
+    def _close(self) -> None:
+        super()._close()
+        self._free_memory()
+
+    def _free_memory(self) -> None:
+        """Stop collecting the response."""
+        self._is_collecting = False
+        self._memory.used -= self._collected_bytes
+        self._collected_bytes = 0
+        for measured in self._measured:
+            measured.fields = []
+
+    def _add(self, measured: MeasuredRange, kvs: list[bytes]) -> None:
+        fields = kv_fields(kvs)
+        size = sum(map(len, fields))
+        measured.size += size
+        if not self._is_collecting:
+            return
+        measured.fields += fields
+        self._collected_keys += len(kvs)
+        self._collected_bytes += size
+        self._memory.used += size
+        if self._call.supports_long_reply and (
+            self._collected_bytes > self._bytes_max
+            or self._collected_keys > RESPONSE_KEYS_MAX
+            or self._memory.used > COLLECTED_BYTES_MAX
+        ):
+            self._free_memory()
+
     def _measure_next(self) -> None:
-        if not self._unmeasured[0].measure_chunk():
+        measured = self._unmeasured[0]
+        self._add(measured, measured.reader.read())
+        if measured.reader.at_end:
+            # Of the many sorted ranges that a Txn may have, only one at a time is in memory.
+            measured.reader.rewind(len(self._measured) == 1)
             self._unmeasured.popleft()
         if self._unmeasured:
             self._schedule(self._measure_next)
-        else:
-            self._start_response()
-
-    def _start_response(self) -> None:
-        """Send the length. From here on the call can only be finished or reset."""
+            return
         self._report_read(success=True)
-        self._parts = deque(self._make_parts(self._measured))
-        size = _size_of(self._parts)
+        parts = self._make_parts(self._measured)
+        if self._is_collecting:
+            collected: list[bytes] = []
+            for part in parts:
+                collected += [part] if isinstance(part, bytes) else part.fields
+            self._reply(EncodedList(collected, _size_of(parts)))
+        else:
+            self._start_long_reply([self._head, *parts])
+
+    def _reply(self, encoded: EncodedList) -> None:
+        self._close()
+        self._call.reply_parts(self._head, encoded.parts, encoded.size)
+
+    def _start_long_reply(self, parts: list[Part]) -> None:
+        """Send the length. From here on the call can only be finished or reset."""
+        self._parts = deque(parts)
+        size = _size_of(parts)
         if size > REPLY_BYTES_MAX:
             raise reply_too_large(size)
         self._call.start_long_reply(size)
@@ -201,9 +236,9 @@ class LargeResponse(PagedRead):
                 self._call.continue_long_reply([part])
                 parts.popleft()
                 continue
-            self._call.continue_long_reply(encode_kvs(part.pages.read()))
-            if part.pages.at_end:
-                part.pages.close()
+            self._call.continue_long_reply(encode_kvs(part.reader.read(0, CHUNK_BYTES)))
+            if part.reader.at_end:
+                part.reader.close()
                 parts.popleft()
             break
         if not parts:
@@ -212,28 +247,15 @@ class LargeResponse(PagedRead):
             self._schedule(self._send)
 
 
-def send_large_range(
-    member: MemberView,
-    header: Callable[[int], bytes],
-    call: Call,
-    request: RangeRequest,
-    on_read: Callable[[bool], None],
-) -> None:
-    """Respond to a Range whose response is too large to be built in memory."""
-    store = member.state.store
-    encoded_header = header(store.revision)
-
-    def make_parts(ranges: Sequence[MeasuredRange]) -> list[Part]:
-        return [encoded_header, ranges[0], ranges[0].tail]
-
-    LargeResponse(member, call, [open_range(store, request)], make_parts, on_read)
-
-
 def send_txn_response(
-    member: MemberView, encoded_header: bytes, call: Call, response: TxnResponse | LargeTxnResponse
+    member: MemberView,
+    encoded_header: bytes,
+    call: Call,
+    response: TxnResponse | LargeTxnResponse,
+    memory: ResponseMemory,
 ) -> None:
-    """Respond to a Txn. Ranges that have not been read yet are read while they are sent."""
-    if not isinstance(response, LargeTxnResponse) or not call.supports_long_reply:
+    """Respond to a Txn, after reading the rest of its ranges."""
+    if not isinstance(response, LargeTxnResponse):
         call.reply(encoded_header + response.SerializeToString())
         return
     if call.closed:
@@ -242,9 +264,9 @@ def send_txn_response(
 
     def make_parts(ranges: Sequence[MeasuredRange]) -> list[Part]:
         revisions = [one.revision for one in response.ranges]
-        return [encoded_header, *_txn_parts(response.response, zip(revisions, ranges, strict=True))[0]]
+        return _txn_parts(response.response, zip(revisions, ranges, strict=True))[0]
 
-    LargeResponse(member, call, [one.pages for one in response.ranges], make_parts)
+    LargeResponse(member, call, encoded_header, response.ranges, make_parts, memory, TXN_RESPONSE_BYTES_MAX)
 
 
 def _txn_parts(response: TxnResponse, ranges: Iterator[tuple[int, MeasuredRange]]) -> tuple[list[Part], int]:
@@ -270,67 +292,3 @@ def _txn_parts(response: TxnResponse, ranges: Iterator[tuple[int, MeasuredRange]
 
 def _size_of(parts: Iterable[Part]) -> int:
     return sum(len(part) if isinstance(part, bytes) else part.size for part in parts)
-
-
-class RangeStream(PagedRead):
-    """A call of RangeStream: sends one message per chunk of keys.
-
-    As in etcd, only the last message has header, count and `more`.
-    """
-
-    def __init__(
-        self, member: MemberView, header: Callable[[int], bytes], call: Call, request: RangeRequest
-    ) -> None:
-        self._request = request
-        store = member.state.store
-        self._head = header(store.revision)
-        self._range = store.paged_range(
-            request.key,
-            request.range_end,
-            request.revision,
-            limit=max(request.limit, 0),
-            keys_only=request.keys_only,
-            chunk_bytes=member.config.max_request_bytes,
-        )
-        super().__init__(member, call, [self._range])
-        self._read_s = 0.0  # time spent so far on reading the next chunk
-        call.on_writable = lambda: self._schedule(self._send)
-        self._schedule(self._send)
-
-    def _send(self) -> None:
-        if self._member.state.auth.is_enabled:
-            # Checked for each chunk, because the permission may have been revoked since the last one.
-            check_read(self._member, self._call, self._request.key, self._request.range_end)
-        kvs = self._read()
-        if self._range.at_end:
-            body = encode_range(self._head, kvs, self._range.count, self._range.has_more)
-        else:
-            body = encode_range(b"", kvs, 0, False)
-        if body:
-            self._call.send(encode_field(_RANGE_RESPONSE, body))
-        if self._range.at_end:
-            self._finish()
-        elif self._call.pending_bytes < PENDING_BYTES_MAX:
-            self._schedule(self._send)
-
-    def _read(self) -> list[bytes]:
-        """Return the next chunk, or an empty list while it is incomplete.
-
-        As in etcd, each chunk is counted as a range.
-        """
-        clock, reads = self._member.clock, self._member.metrics.reads
-        started = clock()
-        try:
-            kvs = self._range.read()
-        except MvccError:
-            reads.observe(self._read_s + clock() - started, success=False)
-            raise
-        self._read_s += clock() - started
-        if kvs or self._range.at_end:
-            reads.observe(self._read_s)
-            self._read_s = 0.0
-        if self._range.at_end and self._range.has_more:
-            # etcd uses another range to count the keys beyond the limit.
-            self._store.metrics.ranges += 1
-            reads.observe(0.0)
-        return kvs

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from contextlib import closing
+from typing import TYPE_CHECKING
 
 from etcdpy.mvcc import Compacted
+from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.rpc.services.paged_reads import PagedRead, send_txn_response
 from etcdpy.server.apply.compares import RangeCompares, key_compare_holds
 from etcdpy.server.apply.txn import read_branches
@@ -12,10 +14,11 @@ from etcdpy.server.apply.txn import read_branches
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.mvcc import KeyMeta, PagedRange, RangeResult, Store
+    from etcdpy.mvcc import KeyMeta, RangeReader, Store
     from etcdpy.proto.rpc_pb2 import TxnRequest
     from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.member_view import MemberView
+    from etcdpy.rpc.services.paged_reads import ResponseMemory
 
 
 class StoreAt:
@@ -31,26 +34,18 @@ class StoreAt:
 
     def current(self, key: bytes) -> KeyMeta | None:
         """Return a key without its value, None if it does not exist."""
-        metas = self.range(key, metas=True).metas
-        return metas[0] if metas else None
+        with closing(self.open_range(RangeRequest(key=key, keys_only=True))) as reader:
+            metas = reader.read_metas()
+        return metas[0][1] if metas else None
 
     def get(self, key: bytes) -> bytes | None:
         """Return the serialized key-value of a key, None if it does not exist."""
-        kvs = self.range(key).kvs
+        kvs = self.open_range(RangeRequest(key=key)).read_all()
         return kvs[0] if kvs else None
 
-    def range(self, key: bytes, range_end: bytes = b"", *, revision: int = 0, **options: Any) -> RangeResult:
-        """Read a range like `Store.range`."""
-        found = self._store.range(key, range_end, revision=self._at(revision), **options)
-        found.revision = self.revision
-        return found
-
-    def paged_range(self, key: bytes, range_end: bytes, revision: int, **options: Any) -> PagedRange:
-        """Read a range like `Store.paged_range`."""
-        return self._store.paged_range(key, range_end, self._at(revision), **options)
-
-    def _at(self, revision: int) -> int:
-        return revision if revision > 0 else self.revision
+    def open_range(self, request: RangeRequest) -> RangeReader:
+        """Start to read a range like `Store.open_range`."""
+        return self._store.open_range(request, self.revision)
 
 
 class RangeCompareTxn(PagedRead):
@@ -62,11 +57,13 @@ class RangeCompareTxn(PagedRead):
         header: Callable[[int], bytes],
         call: Call,
         request: TxnRequest,
+        memory: ResponseMemory,
         on_read: Callable[[bool], None],
     ) -> None:
         super().__init__(member, call, (), on_read)
         self._header = header
         self._request = request
+        self._memory = memory
         self._begin()
 
     def _begin(self) -> None:
@@ -103,4 +100,6 @@ class RangeCompareTxn(PagedRead):
         self._store.metrics.count_txn(
             len(request.compare) + len(request.success if succeeded else request.failure)
         )
-        send_txn_response(self._member, self._header(self._reader.revision), self._call, response)
+        send_txn_response(
+            self._member, self._header(self._reader.revision), self._call, response, self._memory
+        )

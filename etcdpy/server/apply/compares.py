@@ -13,12 +13,12 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.proto.rpc_pb2 import Compare
+from etcdpy.proto.rpc_pb2 import Compare, RangeRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
-    from etcdpy.server.apply.range_steps import PagedReader
+    from etcdpy.server.apply.ranges import RangeSource
     from etcdpy.server.apply.steps import Steps
 
 # Enum members are looked up once here, because a look-up costs as much as a comparison.
@@ -32,10 +32,9 @@ _GREATER: Final[int] = Compare.GREATER
 _LESS: Final[int] = Compare.LESS
 _NOT_EQUAL: Final[int] = Compare.NOT_EQUAL
 _OPEN_END: Final = b"\0"
-_CHUNK_BYTES: Final = 1 << 18
 
-# A page without keys has skipped tombstones.
-_PAGE_ROWS_MIN: Final = 256
+# Each compare checks each page, so a page has fewer keys than a step has rows.
+_PAGE_KEYS: Final = 256
 
 _MISSING: Final = KeyValue()
 
@@ -111,25 +110,30 @@ class RangeCompares:
         """Whether a compare holds; known after all steps."""
         return compare.SerializeToString() not in self._failed
 
-    def steps(self, reader: PagedReader) -> Steps[None]:
-        """Evaluate the compares on the reader's current state, in steps of about a millisecond."""
+    def steps(self, source: RangeSource) -> Steps[None]:
+        """Evaluate the compares on the source's current state, in steps of about a millisecond."""
         for with_values in (False, True):
             compares = {name: one for name, one in self._compares.items() if one.with_values == with_values}
             for start, end, remaining in _joined_ranges(compares):
-                pages = reader.paged_range(
-                    start, end or _OPEN_END, 0, keys_only=not with_values, chunk_bytes=_CHUNK_BYTES
+                reader = source.open_range(
+                    RangeRequest(key=start, range_end=end or _OPEN_END, keys_only=not with_values)
                 )
+                keys_max = min(_PAGE_KEYS, reader.rows_max)
                 try:
-                    while remaining and not pages.at_end:
-                        rows = _decode_kvs(pages.read()) if with_values else pages.read_metas()
+                    while remaining and not reader.at_end:
+                        rows = (
+                            _decode_kvs(reader.read(keys_max)) if with_values else reader.read_metas(keys_max)
+                        )
                         page = _Page(rows)
                         failed = {name for name, one in remaining.items() if not page.satisfies(one)}
                         self._failed |= failed
                         for name in failed:
                             del remaining[name]
-                        yield max(len(rows), _PAGE_ROWS_MIN)
+                        # Values may be large, so a page of them that is not the last one ends the step.
+                        is_full = with_values and not reader.at_end
+                        yield reader.rows_max if is_full else max(reader.rows, len(rows))
                 finally:
-                    pages.close()
+                    reader.close()
         for name, one in self._compares.items():
             if not one.has_keys and not one.holds_if_empty:
                 self._failed.add(name)

@@ -6,15 +6,21 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from etcdpy.proto.rpc_pb2 import ResponseOp, TxnResponse
-from etcdpy.server.apply.range_steps import Pages
+from etcdpy.server.apply.ranges import Reader
 
 
 @dataclass(frozen=True, slots=True)
 class OpenRange:
-    """A range of a Txn that has not been read yet, and the store's revision at its place in the Txn."""
+    """A range that has not been read to its end.
+
+    Attributes:
+        revision: that of the response's header; in a Txn, the store's revision at the range's place.
+        kvs: the key-values that the reader has returned so far.
+    """
 
     revision: int
-    pages: Pages
+    reader: Reader
+    kvs: list[bytes]
 
 
 class LargeTxnResponse:
@@ -32,7 +38,7 @@ class LargeTxnResponse:
     def close(self) -> None:
         """Stop reading, so that compactions can continue."""
         for one in self.ranges:
-            one.pages.close()
+            one.reader.close()
 
     def SerializeToString(self) -> bytes:  # noqa: N802  # as in protobuf
         """Read all ranges at once, for callers that cannot read them in steps."""
@@ -41,10 +47,12 @@ class LargeTxnResponse:
         for operation, one in zip(_empty_operations(response), self.ranges, strict=True):
             answer = operation.response_range
             answer.header.revision = one.revision
-            while not one.pages.at_end:
-                for kv in one.pages.read():
-                    answer.kvs.add().MergeFromString(kv)
-            answer.count, answer.more = one.pages.count, one.pages.has_more
+            kvs = list(one.kvs)
+            while not one.reader.at_end:
+                kvs += one.reader.read()
+            for kv in kvs:
+                answer.kvs.add().MergeFromString(kv)
+            answer.count, answer.more = one.reader.count, one.reader.has_more
         self.close()
         return response.SerializeToString()
 

@@ -7,8 +7,8 @@ results of those before it.
 
 Everything here runs while an entry is applied and depends only on the state and the request. The outermost
 header of a response is left unset for the member that sends it. Ranges change nothing, so only that member
-reads them, and those with more than `RESPONSE_KEYS_MAX` keys or `RESPONSE_BYTES_MAX` bytes only after
-applying: see `LargeTxnResponse`.
+reads them. All of them together get the rows of one step and `RESPONSE_BYTES_MAX` bytes; the rest is read
+after applying: see `LargeTxnResponse`.
 
 Each pass is a generator (`server.apply.steps`), so that a large Txn can be applied in steps.
 
@@ -20,7 +20,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.lease import LeaseNotFound
-from etcdpy.mvcc import Compacted, FutureRevision, RangeTooLarge
+from etcdpy.mvcc import Compacted, FutureRevision
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import (
     DeleteRangeRequest,
@@ -35,8 +35,7 @@ from etcdpy.proto.rpc_pb2 import (
 )
 from etcdpy.server.apply.compares import KeyReader, RangeCompares, key_compare_holds
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse, OpenRange
-from etcdpy.server.apply.range_steps import PagedReader, open_range
-from etcdpy.server.apply.ranges import Reader, read_range
+from etcdpy.server.apply.ranges import RangeSource
 from etcdpy.server.apply.steps import Steps, run_to_end
 from etcdpy.server.errors import KeyNotFound
 
@@ -46,12 +45,11 @@ if TYPE_CHECKING:
     from etcdpy.lease import Lessor
 
 
-# Limits of what all ranges of a Txn together read while it is applied.
-RESPONSE_KEYS_MAX: Final = 1 << 13
+# What all ranges of a Txn together read while it is applied.
 RESPONSE_BYTES_MAX: Final = 1 << 20
 
 
-class TxnReader(Reader, PagedReader, KeyReader, Protocol):
+class TxnReader(RangeSource, KeyReader, Protocol):
     """The reads that a Txn needs, of a store or of an open write transaction."""
 
     @property
@@ -289,7 +287,7 @@ class _Execution:
         self._writer = writer
         self._lessor = lessor
         self._needs_response = needs_response
-        self._keys_left = RESPONSE_KEYS_MAX
+        self._range_rows = 0
         self._bytes_left = RESPONSE_BYTES_MAX
         self._open_ranges: list[OpenRange] = []
 
@@ -314,7 +312,7 @@ class _Execution:
                 levels.append((iter(_branch(operation.request_txn, nested.succeeded)), nested))
             elif kind == "request_range":
                 if self._needs_response:
-                    self._range(operation.request_range, operation_response)
+                    yield self._range(operation.request_range, operation_response)
             elif kind == "request_put":
                 self._put(operation.request_put, operation_response.response_put)
             else:
@@ -340,24 +338,25 @@ class _Execution:
         yield from delete_steps(writer, lessor, request, response, self._needs_response)
         response.header.revision = writer.revision
 
-    def _range(self, request: RangeRequest, operation: ResponseOp) -> None:
-        reader = self._reader
-        try:
-            result = read_range(reader, request, self._keys_left, self._bytes_left)
-        except RangeTooLarge:
-            self._keys_left = 1  # 0 would mean no limit.
-            self._open_ranges.append(OpenRange(reader.revision, open_range(reader, request)))
-            return
+    def _range(self, request: RangeRequest, operation: ResponseOp) -> int:
+        """Open a range and do its first step if the limits allow that. Return the number of visited rows."""
+        revision, reader = self._reader.revision, self._reader.open_range(request)
+        kvs: list[bytes] = []
+        if self._range_rows < reader.rows_max and self._bytes_left > 0:
+            kvs = reader.read(0, self._bytes_left)
+            self._range_rows += reader.rows
+            self._bytes_left -= sum(map(len, kvs))
+        if not reader.at_end:
+            self._open_ranges.append(OpenRange(revision, reader, kvs))
+            return reader.rows
+        reader.close()
         response = operation.response_range
-        response.header.revision = result.revision
-        response.count = result.count
-        response.more = result.more
-        for kv in result.kvs:
+        response.header.revision = revision
+        response.count = reader.count
+        response.more = reader.has_more
+        for kv in kvs:
             response.kvs.add().MergeFromString(kv)
-        self._keys_left -= len(result.kvs)
-        self._bytes_left -= sum(map(len, result.kvs))
-        if self._keys_left <= 0 or self._bytes_left <= 0:
-            self._keys_left = self._bytes_left = 1
+        return reader.rows
 
 
 def _check_lease(lessor: Lessor, lease: int) -> None:

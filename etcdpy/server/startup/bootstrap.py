@@ -298,7 +298,8 @@ def _open_backend_at(databases: Databases, snapshot_index: int) -> Backend:
 def build_state(config: Config, backend: Backend, platform: Platform, replaced: State | None = None) -> State:
     """Return the state on top of a backend. It takes over the watchers and counters of a replaced state."""
     store_metrics = None if replaced is None else replaced.store.metrics
-    store = Store(backend, metrics=store_metrics, rows_max=platform.scheduler.rows_max)
+    rows_max = platform.scheduler.rows_max
+    store = Store(backend, metrics=store_metrics, rows_max=rows_max, segment_keys_max=2 * rows_max)
     if replaced is None:
         hub = WatchHub(store, progress_interval_s=config.watch_progress_notify_interval_s)
     else:

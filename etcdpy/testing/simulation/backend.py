@@ -28,9 +28,16 @@ if TYPE_CHECKING:
     # The rows of all buckets, their keys in order, the changes that are not flushed, and the digest.
     _View = tuple[list[dict[bytes, bytes]], list[list[bytes] | None], list[Change], int]
 
-# Buckets whose rows depend only on the applied entries. Those of META, INDEX and LINKS also depend on the
-# progress of this member's compaction.
-_REPLICATED = frozenset(Bucket) - {Bucket.META, Bucket.INDEX, Bucket.HISTORY, Bucket.LINKS, Bucket.IDENTITY}
+# Buckets whose rows depend only on the applied entries. Those of META, INDEX, LINKS and COUNTS also
+# depend on the progress of this member's compaction.
+_REPLICATED = frozenset(Bucket) - {
+    Bucket.META,
+    Bucket.INDEX,
+    Bucket.HISTORY,
+    Bucket.LINKS,
+    Bucket.COUNTS,
+    Bucket.IDENTITY,
+}
 # In these buckets, a removal is the effect of an entry, not of a compaction.
 _REMOVALS_COUNT = _REPLICATED - {Bucket.KEY}
 _KEY = Bucket.KEY.value
@@ -174,18 +181,18 @@ class MemoryBackend:
         self, bucket: int, start: bytes, end: bytes | None, rows_max: int
     ) -> tuple[list[Row], bytes | None]:
         rows = next(self.pieces(bucket, start, end, rows_max), [])
-        return rows, rows[-1][0] + AFTER if rows else None
+        return rows, rows[-1][0] + AFTER if len(rows) == rows_max else None
 
     def stored_pieces(
         self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
     ) -> Iterator[list[Row]]:
         return self.pieces(bucket, start, end, first_rows)
 
-    def value_pieces(
-        self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
-    ) -> Iterator[list[bytes]]:
-        for rows in self.pieces(bucket, start, end, first_rows):
-            yield [value for _, value in rows]
+    def value_page(
+        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
+    ) -> tuple[list[bytes], bytes | None]:
+        rows, next_start = self.page(bucket, start, end, rows_max)
+        return [value for _, value in rows], next_start
 
     def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:
         keys = self._keys(bucket, start, end)

@@ -8,6 +8,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.testing.simulation.checkers import Violation
 from etcdpy.testing.simulation.operators import Operator
+from etcdpy.testing.simulation.reads import read_in_steps
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -22,6 +23,8 @@ KEYS = 72
 START, END = b"b/", b"b0"
 # Share of the actions that write. The others check the members.
 WRITES = 0.08
+# Share of the actions that start a read in steps.
+READS = 0.2
 LEASE_TTL_S = 2
 # Share of the writes that come with as many leases as keys. Nothing renews them.
 MANY_LEASES = 0.1
@@ -44,9 +47,29 @@ class BulkClient(Operator):
                 self._world.events["read during a large entry"] += 1
                 _check_whole(machine.process)
         _check_whole(process)
+        if not self.stopped and self._rng.random() < READS:
+            self._read(process)
         if not self.stopped and self._rng.random() < WRITES:
             has_keys = process.member.state.store.current(START + b"0") is not None
             (self._remove if has_keys else self._write)(process)
+
+    def _read(self, process: Process) -> None:
+        """Read the keys in steps, and check that nothing between the steps changes the result."""
+        rng, store = self._rng, process.member.state.store
+        revision = max(store.revision - rng.choice((0, 0, 3, 30)), store.compact_revision, 1)
+        request = pb.RangeRequest(key=START, range_end=END, revision=revision, limit=rng.choice((0, 2, 20)))
+        request.keys_only = rng.random() < 0.3
+        everything = store.range(START, END, revision=revision, keys_only=request.keys_only).kvs
+        if rng.random() < 0.3:
+            request.sort_order = pb.RangeRequest.DESCEND
+            everything.reverse()
+
+        def check(kvs: list[bytes], count: int) -> None:
+            self._world.events["large read"] += 1
+            if kvs != everything[: request.limit or None] or count != len(everything):
+                raise Violation(f"{process.machine.name} reads {len(kvs)} of {count} keys for {request}")
+
+        read_in_steps(process, request, check)
 
     def _write(self, process: Process) -> None:
         self._lease_id = self._rng.choice((0, process.member.request_ids.next_lease_id()))
@@ -84,7 +107,8 @@ class BulkClient(Operator):
 def _check_whole(process: Process) -> None:
     store = process.member.state.store
     values = {KeyValue.FromString(kv).value for kv in store.range(START, END).kvs}
-    found, counted = len(store.range(START, END, keys_only=True).kvs), store.counts.count(START, END)
+    found = len(store.range(START, END, keys_only=True).kvs)
+    counted = store.range(START, END, count_only=True).count
     if (len(values), found, counted) not in ((0, 0, 0), (1, KEYS, KEYS)):
         raise Violation(
             f"{process.machine.name} shows {found} keys, counts {counted}, with the values {values}"

@@ -16,6 +16,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.server.errors import CallerDeadline, ProposalDropped, TooManyRequests
 from etcdpy.testing.simulation.checkers import Violation
 from etcdpy.testing.simulation.linearizability import Call, Kind
+from etcdpy.testing.simulation.reads import read_in_steps
 
 if TYPE_CHECKING:
     import random
@@ -168,10 +169,14 @@ class Client:
         def confirmed(error: Exception | None) -> None:
             if self._call is not call:
                 return
-            if error is not None:
+            if error is None:
+                read_in_steps(process, pb.RangeRequest(key=call.key), read)
+            else:
                 self._next()
+
+        def read(kvs: list[bytes], count: int) -> None:
+            if self._call is not call:
                 return
-            kvs = process.member.state.store.range(call.key).kvs
             kv = KeyValue.FromString(kvs[0]) if kvs else None
             if kv is not None and kv.mod_revision < known:
                 raise Violation(f"{call} at {process.machine.name} gives {kv}, but {known} was known")
@@ -293,15 +298,14 @@ class GroupClient:
         member.propose(kind, request.SerializeToString(), lambda result: None, member.state.auth.root)
 
     def _read(self, process: Process) -> None:
-        def read() -> None:
-            kvs = process.member.state.store.range(GROUP, GROUP_END).kvs
+        def read(kvs: list[bytes], count: int) -> None:
             values = [KeyValue.FromString(kv).value for kv in kvs]
-            if values and (len(values) != GROUP_KEYS or len(set(values)) != 1):
+            if (len(values), count, len(set(values))) not in ((0, 0, 0), (GROUP_KEYS, GROUP_KEYS, 1)):
                 raise Violation(f"{process.machine.name} has half of a transaction: {values}")
 
         def confirmed(error: Exception | None) -> None:
             if error is None:
-                process.member.scheduler.add(read)
+                read_in_steps(process, pb.RangeRequest(key=GROUP, range_end=GROUP_END), read)
 
         process.member.confirm_read(confirmed)
 

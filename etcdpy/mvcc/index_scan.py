@@ -1,0 +1,136 @@
+"""Scans the key index at a fixed revision, in pages, while the store keeps changing.
+
+The rows of INDEX are the keys in order. Each page is read from the current store, so nothing of the database
+stays open between two pages. From an entry that is too new, links lead back to the revision of the scan.
+"""
+
+from typing import Final
+
+from etcdpy.backend import Backend, Bucket
+from etcdpy.backend.reader import AFTER, PIECE_ROWS_MIN
+from etcdpy.mvcc.key_index import TOMBSTONE_BYTES, follow_links
+
+_INDEX: Final = Bucket.INDEX.value
+
+# etcd's range_end for all keys from `key` on.
+OPEN_END: Final = b"\x00"
+
+
+def range_bound(key: bytes, range_end: bytes) -> bytes | None:
+    """Return the end of a request's range for the backend. A range_end up to the key gives an empty range."""
+    if not range_end:
+        return key + AFTER
+    return None if range_end == OPEN_END else max(key, range_end)
+
+
+class IndexScan:
+    """The keys of [start, end) that were live before an encoded revision, with their entries at that time.
+
+    Args:
+        with_keys: whether to read the keys too, which takes twice as long.
+        first_rows: the size of the first page. Later ones grow, because most ranges are short.
+
+    Attributes:
+        position: the start of the next page, None after the last one.
+        rows: the rows that the last `read` has visited, tombstones and links included.
+    """
+
+    __slots__ = (
+        "_backend",
+        "_before",
+        "_end",
+        "_entries",
+        "_keys",
+        "_page_rows",
+        "_with_keys",
+        "position",
+        "rows",
+    )
+
+    def __init__(
+        self,
+        backend: Backend,
+        before: bytes,
+        start: bytes,
+        end: bytes | None,
+        with_keys: bool = False,
+        first_rows: int = 0,
+    ) -> None:
+        self._backend = backend
+        self._before = before
+        self._end = end
+        self._with_keys = with_keys
+        self._page_rows = first_rows or PIECE_ROWS_MIN
+        # The rest of a page whose links have not been followed yet.
+        self._keys: list[bytes] = []
+        self._entries: list[bytes] = []
+        self.position: bytes | None = None if start == end else start
+        self.rows = 0
+
+    @property
+    def is_between_pages(self) -> bool:
+        """Whether all keys before `position` have been returned."""
+        return not self._entries
+
+    @property
+    def at_end(self) -> bool:
+        return self.position is None and not self._entries
+
+    def read(self, rows_max: int, now: bytes) -> tuple[list[bytes], list[bytes]]:
+        """Visit at most about `rows_max` rows. Return the keys (if requested) and entries of live ones.
+
+        Args:
+            now: `Store.next_revision`. If that is the revision of the scan, no entry is too new.
+        """
+        self.rows = 0
+        if not self._entries:
+            keys, entries = self._read_page(min(self._page_rows, rows_max))
+            self._page_rows = min(4 * self._page_rows, max(self._page_rows, rows_max))
+            if now == self._before or not entries or max(entries) < self._before:
+                return _without_tombstones(keys, entries)
+            self._keys, self._entries = keys, entries
+        return self._follow_links(rows_max)
+
+    def _read_page(self, size: int) -> tuple[list[bytes], list[bytes]]:
+        start, end = self.position, self._end
+        if start is None:
+            return [], []
+        keys: list[bytes] = []
+        # Reading only the values is faster, except for a short range, whose end only the keys show.
+        if self._with_keys or size <= PIECE_ROWS_MIN:
+            rows, self.position = self._backend.page(_INDEX, start, end, size)
+            entries = [row[1] for row in rows]
+            if self._with_keys:
+                keys = [row[0] for row in rows]
+        else:
+            entries, self.position = self._backend.value_page(_INDEX, start, end, size)
+        # A page is shorter than its size if it had rows whose removal is not flushed yet.
+        self.rows = max(len(entries), 1 if self.position is None else size)
+        return keys, entries
+
+    def _follow_links(self, rows_max: int) -> tuple[list[bytes], list[bytes]]:
+        keys: list[bytes] = []
+        entries: list[bytes] = []
+        before, done = self._before, 0
+        for newest in self._entries:
+            entry: bytes | None = newest
+            if newest >= before:
+                if done and self.rows >= rows_max:
+                    break
+                entry, links = follow_links(self._backend, newest, before)
+                self.rows += links
+            if entry is not None and len(entry) != TOMBSTONE_BYTES:
+                entries.append(entry)
+                if self._with_keys:
+                    keys.append(self._keys[done])
+            done += 1
+        del self._keys[:done]
+        del self._entries[:done]
+        return keys, entries
+
+
+def _without_tombstones(keys: list[bytes], entries: list[bytes]) -> tuple[list[bytes], list[bytes]]:
+    if not entries or min(map(len, entries)) != TOMBSTONE_BYTES:
+        return keys, entries
+    live_keys = [key for place, key in enumerate(keys) if len(entries[place]) != TOMBSTONE_BYTES]
+    return live_keys, [entry for entry in entries if len(entry) != TOMBSTONE_BYTES]

@@ -1,0 +1,79 @@
+"""Reads the stored key-values of index entries. They are passed on without decoding."""
+
+from bisect import bisect_left
+from itertools import accumulate, islice
+from typing import Final, cast
+
+from etcdpy.backend import Backend, Bucket
+from etcdpy.mvcc.errors import CorruptStore
+from etcdpy.mvcc.records import REVISION_BYTES, main_of
+
+_KEY: Final = Bucket.KEY.value
+
+# Recently read values are cached: a look-up takes half a microsecond in the database, a tenth of that here.
+CACHE_BYTES: Final = 64 << 20
+# Memory of a cached value besides its data: two objects and a slot.
+CACHE_ENTRY_BYTES: Final = 200
+# The bytes of key-values that one step reads. Copying them takes about a millisecond.
+STEP_BYTES: Final = 4 << 20
+
+
+class Values:
+    """Reads stored key-values through a cache. Records never change, so the cache is always valid."""
+
+    def __init__(self, backend: Backend, cache_bytes: int = CACHE_BYTES) -> None:
+        self._backend = backend
+        self._cache: dict[bytes, bytes] = {}
+        self._bytes = 0
+        self._bytes_max = cache_bytes
+        self.added_bytes = 0
+        """All that has ever been added to the cache."""
+
+    def read(self, entry: bytes) -> bytes:
+        """Return the KeyValue of a live index entry."""
+        revision = entry[:REVISION_BYTES]
+        data = self._cache.get(revision)
+        return self._load(revision, True) if data is None else data
+
+    def read_many(
+        self, entries: list[bytes], bytes_max: int = STEP_BYTES, *, kept: bool = True
+    ) -> list[bytes]:
+        """Return the KeyValues of live index entries, up to the one that reaches `bytes_max`.
+
+        Args:
+            kept: whether to cache them.
+        """
+        revisions = [entry[:REVISION_BYTES] for entry in entries]
+        found = list(map(self._cache.get, revisions))
+        if None not in found:
+            kvs = cast("list[bytes]", found)
+            if sum(map(len, kvs)) > bytes_max:
+                del kvs[bisect_left(list(accumulate(map(len, kvs))), bytes_max) + 1 :]
+            return kvs
+        kvs = []
+        for place, cached in enumerate(found):
+            data = self._load(revisions[place], kept) if cached is None else cached
+            kvs.append(data)
+            bytes_max -= len(data)
+            if bytes_max <= 0:
+                break
+        return kvs
+
+    def _load(self, revision: bytes, kept: bool) -> bytes:
+        data = self._backend.get(_KEY, revision)
+        if data is None:
+            raise CorruptStore(f"no record at revision {main_of(revision)}")
+        if kept:
+            self._cache[revision] = data
+            size = len(data) + CACHE_ENTRY_BYTES
+            self._bytes += size
+            self.added_bytes += size
+            if self._bytes > self._bytes_max:
+                self._evict()
+        return data
+
+    def _evict(self) -> None:
+        """Drop the half that was cached first."""
+        for revision in list(islice(self._cache, len(self._cache) // 2 + 1)):
+            self._bytes -= len(self._cache.pop(revision)) + CACHE_ENTRY_BYTES
+        assert self._bytes >= 0, f"{self._bytes} bytes in a cache of {len(self._cache)} values"

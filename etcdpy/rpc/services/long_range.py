@@ -1,0 +1,72 @@
+"""A call of Range that has not ended in its first step."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.rpc.grpc.response_encoding import LIST_BYTES_MIN, EncodedList
+from etcdpy.rpc.services.paged_reads import RESPONSE_BYTES_MAX, LargeResponse
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.mvcc.range_cache import CacheKey
+    from etcdpy.rpc.grpc.call import Call
+    from etcdpy.rpc.grpc.member_view import MemberView
+    from etcdpy.rpc.services.paged_reads import ResponseMemory
+    from etcdpy.server.apply.large_txn_response import OpenRange
+
+
+class LongRange(LargeResponse):
+    """Reads the rest of a range and responds.
+
+    Meanwhile it takes the place of its response in the range cache. If it is still there, no key of its range
+    has changed. Until then equal requests can wait for its response, and afterwards that is cached.
+
+    Attributes:
+        followers: each is called in a later step: with the response, or with None if it has to read itself.
+    """
+
+    def __init__(
+        self,
+        member: MemberView,
+        call: Call,
+        head: bytes,
+        opened: OpenRange,
+        memory: ResponseMemory,
+        cache_key: CacheKey | None,
+        on_read: Callable[[bool], None],
+    ) -> None:
+        self._cache_key = cache_key
+        self.followers: list[Callable[[EncodedList | None], None]] = []
+        if cache_key is not None:
+            member.state.store.range_cache.add(cache_key, self, 0)
+        super().__init__(
+            member,
+            call,
+            head,
+            [opened],
+            lambda ranges: [ranges[0], ranges[0].tail],
+            memory,
+            RESPONSE_BYTES_MAX,
+            on_read,
+        )
+
+    def _reply(self, encoded: EncodedList) -> None:
+        self._share(encoded)
+        super()._reply(encoded)
+
+    def _free_memory(self) -> None:
+        super()._free_memory()
+        self._share(None)
+
+    def _share(self, encoded: EncodedList | None) -> None:
+        cache, key = self._store.range_cache, self._cache_key
+        if key is not None and cache.get(key) is self:
+            cache.drop(key)
+            if encoded is not None and encoded.size >= LIST_BYTES_MIN:
+                cache.add(key, encoded, encoded.size)
+        followers, self.followers = self.followers, []
+        for follower in followers:
+            self._member.work.add(partial(follower, encoded))

@@ -1,0 +1,105 @@
+"""A call of RangeStream: sends one message per chunk of keys, as fast as the client receives them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.mvcc import MvccError
+from etcdpy.mvcc.values import STEP_BYTES
+from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.rpc.grpc.permissions import check_read
+from etcdpy.rpc.grpc.response_encoding import encode_range
+from etcdpy.rpc.services.paged_reads import PENDING_BYTES_MAX, PagedRead
+from etcdpy.wire.protobuf import encode_field
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.rpc.grpc.call import Call
+    from etcdpy.rpc.grpc.member_view import MemberView
+
+# The first chunk is small, so that a client receives something soon. The next ones grow to the size of the
+# largest request.
+FIRST_CHUNK_KEYS: Final = 10
+CHUNK_KEYS_MAX: Final = 1024
+
+_RANGE_RESPONSE = b"\x0a"  # RangeStreamResponse.range_response = 1
+
+
+class RangeStream(PagedRead):
+    """One call. As in etcd, only the last message has header, count and `more`.
+
+    With a sort target but no order, etcd sorts each message separately, so that a response of several
+    messages repeats and misses keys. Here such a response is sent in the order of the keys, and only one that
+    ends with its first chunk is sorted.
+    """
+
+    def __init__(
+        self, member: MemberView, header: Callable[[int], bytes], call: Call, request: RangeRequest
+    ) -> None:
+        store = member.state.store
+        self._request = request
+        self._head = header(store.revision)
+        self._chunk_keys = FIRST_CHUNK_KEYS
+        self._read_s = 0.0  # time spent so far on reading the next chunk
+        self._reader = self._sorted = store.open_range(request)
+        self._is_sorted = request.sort_target != RangeRequest.KEY
+        if self._is_sorted and not request.count_only and not 0 < request.limit <= FIRST_CHUNK_KEYS:
+            in_key_order = RangeRequest()
+            in_key_order.CopyFrom(request)
+            in_key_order.sort_target = RangeRequest.KEY
+            self._reader, self._is_sorted = store.open_range(in_key_order), False
+        super().__init__(member, call, [self._reader, self._sorted])
+        call.on_writable = lambda: self._schedule(self._send)
+        self._schedule(self._send)
+
+    def _send(self) -> None:
+        if self._member.state.auth.is_enabled:
+            # Checked for each chunk, because the permission may have been revoked since the last one.
+            check_read(self._member, self._call, self._request.key, self._request.range_end)
+        kvs = self._read()
+        reader = self._reader
+        if reader.at_end:
+            body = encode_range(self._head, kvs, reader.count, reader.has_more)
+        else:
+            body = encode_range(b"", kvs, 0, False)
+        if body:
+            self._call.send(encode_field(_RANGE_RESPONSE, body))
+        if reader.at_end:
+            self._finish()
+        elif self._call.pending_bytes < PENDING_BYTES_MAX:
+            self._schedule(self._send)
+
+    def _read(self) -> list[bytes]:
+        """Return the next chunk, or an empty list while it is incomplete.
+
+        As in etcd, each chunk is counted as a range.
+        """
+        clock, reads, reader = self._member.clock, self._member.metrics.reads, self._reader
+        chunk_bytes = self._member.config.max_request_bytes
+        started = clock()
+        try:
+            # The first chunk has its ten keys, however large they are.
+            kvs = reader.read(self._chunk_keys, max(FIRST_CHUNK_KEYS * chunk_bytes, STEP_BYTES))
+        except MvccError:
+            reads.observe(self._read_s + clock() - started, success=False)
+            raise
+        self._read_s += clock() - started
+        if reader is not self._sorted and reader.at_end and reader.count <= FIRST_CHUNK_KEYS:
+            self._reader, self._is_sorted = self._sorted, True
+            return []
+        if kvs or reader.at_end:
+            reads.observe(self._read_s)
+            self._read_s = 0.0
+            self._resize(sum(map(len, kvs)), chunk_bytes)
+        if reader.at_end and reader.has_more and not self._is_sorted:
+            # etcd uses another range to count the keys beyond the limit.
+            self._store.metrics.ranges += 1
+            reads.observe(0.0)
+        return kvs
+
+    def _resize(self, size: int, intended: int) -> None:
+        if size < intended // 2:
+            self._chunk_keys = min(2 * self._chunk_keys, CHUNK_KEYS_MAX)
+        elif size > 2 * intended:
+            self._chunk_keys = max(1, self._chunk_keys // 2)

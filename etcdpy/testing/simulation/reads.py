@@ -1,0 +1,44 @@
+"""Reads ranges as the client port does: in steps of the scheduler, whose rows the simulator counts."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.mvcc import Compacted
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.proto.rpc_pb2 import RangeRequest
+    from etcdpy.testing.simulation.machine import Process
+
+
+def read_in_steps(process: Process, request: RangeRequest, done: Callable[[list[bytes], int], None]) -> None:
+    """Read a range and call `done` with its key-values and their count.
+
+    `done` is not called if the process ends, a snapshot replaces its store, or a compaction cannot wait.
+    """
+    member = process.member
+    store = member.state.store
+    reader = store.open_range(request)
+    kvs: list[bytes] = []
+    is_compacted = False
+
+    def read() -> None:
+        nonlocal is_compacted
+        try:
+            kvs.extend(reader.read())
+        except Compacted:
+            is_compacted = True
+
+    def step() -> None:
+        if member.state.store is not store:
+            return
+        member.run(read)
+        if reader.at_end:
+            reader.close()
+            done(kvs, reader.count)
+        elif process.alive and not is_compacted:
+            member.scheduler.add(step)
+
+    member.scheduler.add(step)
