@@ -139,7 +139,10 @@ class LeaseClient:
             process = machine.process
             if process is None or process.member.applied_index < self._granted_index:
                 continue
-            lease = process.member.state.lessor.lookup(self._lease_id)
+            lessor = process.member.state.lessor
+            if lessor.is_loading:  # after a snapshot
+                continue
+            lease = lessor.lookup(self._lease_id)
             if lease is None:
                 left_s = self._promised_until - self._clock.now
                 if left_s > self._early_s:
