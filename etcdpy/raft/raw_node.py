@@ -95,6 +95,8 @@ class RawNode:
         hard_state = hard_state or HardState()
         snapshot = snapshot or Snapshot(0, 0, ConfState())
         self._core = Core(config, hard_state, snapshot, conf_state or snapshot.conf_state, list(entries))
+        self.lagging_followers = self._core.lagging
+        """The followers that wait for compacted entries (`Config.has_compacted_entries`). Only to be read."""
         log = self._core.log
         log.applied = log.applying = max(min(applied, log.committed), snapshot.index)
         self._outstanding: Ready | None = None
@@ -308,11 +310,6 @@ class RawNode:
         assert index <= core.snapshot.index, (index, core.snapshot.index)
         if index >= core.log.first_index:
             core.log.compact_to(index)
-
-    @property
-    def lagging_followers(self) -> int:
-        """Number of followers that wait for compacted entries (`Config.has_compacted_entries`)."""
-        return len(self._core.lagging)
 
     def next_lagging_follower(self) -> tuple[int, int] | None:
         """Return the id of a follower that waits for compacted entries, and the index before the first.

@@ -46,14 +46,15 @@ class CommittedEntries:
     """The entries that are committed and not applied yet. The first one may be partly applied.
 
     Attributes:
+        waiting: these entries.
         rows_left: how much more may be applied at once. Each turn of the raft loop and each step resets it.
     """
 
     def __init__(self, member: Member, pending: PendingProposals) -> None:
         self._member = member
         self._pending = pending
-        self._waiting: deque[Entry] = deque()
-        self._job = member.scheduler.job(_NAME, self._step, self._waiting.__len__)
+        self.waiting: deque[Entry] = deque()
+        self._job = member.scheduler.job(_NAME, self._step, self.waiting.__len__)
         self.rows_left = member.scheduler.rows_max
         self._awaits_flush = False
         # The backend already contains the entries up to here. After a restart they are only counted again.
@@ -61,13 +62,13 @@ class CommittedEntries:
 
     def add(self, entries: Sequence[Entry]) -> None:
         """Apply entries after those that are waiting, now or later."""
-        self._waiting.extend(entries)
+        self.waiting.extend(entries)
         if self._apply_some():
             self._job.wake()
 
     def skip_to(self, index: int) -> None:
         """Drop all waiting entries, because the state is that of a snapshot at `index` now."""
-        self._waiting.clear()
+        self.waiting.clear()
         self._awaits_flush = False
         self._covered_index = index
         if self._member.state.lessor.is_loading:
@@ -78,6 +79,9 @@ class CommittedEntries:
         if lessor.is_loading:  # after a snapshot
             lessor.load_some()
             return True
+        if self._member.node.has_unsaved_snapshot:
+            # It contains these entries, and raft has its configuration already. Raft adds none meanwhile.
+            return False
         self.rows_left = self._member.scheduler.rows_max
         has_more = self._apply_some()
         self._member.report_applied()
@@ -85,9 +89,8 @@ class CommittedEntries:
 
     def _apply_some(self) -> bool:
         """Apply entries until the rows are used up. Return whether that could continue at once."""
-        member, waiting = self._member, self._waiting
-        # Raft has already taken the configuration from a received snapshot, which contains these entries.
-        if self._awaits_flush or member.node.has_unsaved_snapshot or member.state.lessor.is_loading:
+        member, waiting = self._member, self.waiting
+        if self._awaits_flush or member.state.lessor.is_loading:
             return False
         started_at, first_index = member.clock(), member.applied_index
         try:

@@ -29,29 +29,29 @@ class ForwardedProposals:
         self._ticks = 0
         self._bytes = 0
         # Each message with the tick of its arrival.
-        self._held: deque[tuple[int, Message]] = deque()
+        self.held: deque[tuple[int, Message]] = deque()
 
     def step(self, message: Message) -> None:
         """Pass a PROP message to raft, now or later."""
-        if not self._held and self._node.takes_proposals:
+        if not self.held and self._node.takes_proposals:
             self._node.step(message)
         elif self._bytes <= HELD_BYTES_MAX:
-            self._held.append((self._ticks, message))
+            self.held.append((self._ticks, message))
             self._bytes += _size_of(message)
 
     def release(self) -> None:
         """Pass the waiting messages to raft, if it takes them."""
-        while self._held and self._node.takes_proposals:
+        while self.held and self._node.takes_proposals:
             self._node.step(self._pop())
 
     def tick(self) -> None:
         """Drop the messages that have waited too long. Their clients may have got an error."""
         self._ticks += 1
-        while self._held and self._ticks - self._held[0][0] > self._ticks_max:
+        while self.held and self._ticks - self.held[0][0] > self._ticks_max:
             self._pop()
 
     def _pop(self) -> Message:
-        _, message = self._held.popleft()
+        _, message = self.held.popleft()
         self._bytes -= _size_of(message)
         return message
 

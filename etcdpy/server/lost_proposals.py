@@ -46,27 +46,27 @@ class LostProposals:
     def __init__(self, member: Member, pending: PendingProposals) -> None:
         self._member = member
         self._pending = pending
-        self._terms: deque[_Term] = deque()
+        self.terms: deque[_Term] = deque()
         self._lost: deque[bytes] = deque()
         self._job = member.scheduler.job(_NAME, self._fail_some, self._lost.__len__)
 
     def handed_over(self, datas: Iterable[bytes]) -> None:
         """Record that raft has just taken these proposals."""
         node = self._member.node
-        self._pending.set_term(datas, node.term)
-        if not self._terms or self._terms[-1].number != node.term:
-            self._terms.append(_Term(node.term, node.leader, self._member.clock()))
+        term = node.term
+        self._pending.set_term(datas, term)
+        if not self.terms or self.terms[-1].number != term:
+            self.terms.append(_Term(term, node.leader, self._member.clock()))
 
     def received(self, message: Message) -> None:
-        """Record a message of another member."""
-        if self._terms:
-            term = self._terms[-1]
-            if message.from_ == term.leader and message.term == term.number:
-                term.heard_at = self._member.clock()
+        """Record a message of another member. Only while there are `terms`."""
+        term = self.terms[-1]
+        if message.from_ == term.leader and message.term == term.number:
+            term.heard_at = self._member.clock()
 
     def check(self) -> None:
         """Fail the proposals that are known to be lost. Called after applied entries and at each tick."""
-        member, terms = self._member, self._terms
+        member, terms = self._member, self.terms
         while terms and terms[0].number < member.applied_term:
             term = terms[0]
             if not term.last_index:

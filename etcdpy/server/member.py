@@ -380,13 +380,14 @@ class Member:
         if self.is_stopped:
             return
         self._leader_monitor.received(message)
-        self._lost.received(message)
+        if self._lost.terms:
+            self._lost.received(message)
         if message.type is MessageType.PROP:
             is_repeated = self.state.membership.may_include_3_5
             self._forwarded.step(repeat_forwarded_login(message) if is_repeated else message)
         elif (
             message.type is MessageType.APP
-            and self.node.commit - self.applied_index > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX
+            and len(self.committed.waiting) > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX
         ):
             return  # the leader sends the entries again
         else:
@@ -488,14 +489,15 @@ class Member:
     def next_ready(self) -> Ready | None:
         """Pass the requests that have arrived to raft, and return raft's next output, if there is any."""
         node, inbox = self.node, self._inbox
-        self._forwarded.release()
+        if self._forwarded.held:
+            self._forwarded.release()
         if inbox.decisions:
             for data in inbox.propose_decisions(node, self._led_term):
                 if (proposal := self._pending.take(data)) is not None:
                     proposal.done(Result(error=LeaderChanged()))
         if inbox.requests and self._can_propose():
             # New writes wait while many earlier ones have not been applied or flushed.
-            is_behind = self.is_overloaded or node.commit - self.applied_index > UNAPPLIED_ENTRIES_MAX
+            is_behind = self.is_overloaded or len(self.committed.waiting) > UNAPPLIED_ENTRIES_MAX
             if not is_behind:
                 inbox.propose_requests(node)
         if inbox.changes and self._can_propose():
@@ -526,7 +528,8 @@ class Member:
             self._reads.confirm(read_state.context, read_state.index)
         if ready.committed_entries:
             self.committed.add(ready.committed_entries)
-        self._lost.check()
+        if self._lost.terms and self._lost.terms[0].number < self.applied_term:
+            self._lost.check()
         if self._reads.confirmed:
             self._reads.release(self.applied_index)
 

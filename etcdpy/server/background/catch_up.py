@@ -33,7 +33,7 @@ class CatchUp:
         self._member = member
         self._storage = storage
         self._followers: dict[int, _Follower] = {}
-        self._job = member.scheduler.job("catch_up", self._step, lambda: member.node.lagging_followers)
+        self._job = member.scheduler.job("catch_up", self._step, member.node.lagging_followers.__len__)
 
     def wake(self) -> None:
         """Start the job, because raft waits for compacted entries."""
@@ -52,7 +52,7 @@ class CatchUp:
             member.log.info("follower needs a snapshot", to=f"{follower_id:x}", reason=str(error))
             node.send_snapshot(follower_id)
         member.on_work()
-        return node.lagging_followers > 0
+        return bool(node.lagging_followers)
 
     def _send(self, follower_id: int, previous: int) -> None:
         """Read the next entries after the index `previous`, and pass them to raft."""

@@ -64,6 +64,7 @@ class BackgroundTasks:
         self.watch_delivery.tick(now)
         member.state.quota.refresh()
         self._maybe_flush(now)
+        member.is_overloaded = member.state.backend.open_operations > OVERLOAD_OPERATIONS
 
     def entries_applied(self) -> None:
         """Run the tasks that depend on applied entries. Called after each batch."""
@@ -95,7 +96,6 @@ class BackgroundTasks:
             self._member.fail("failed to write the backend", backend.failure)
         elif backend.should_flush(now):
             backend.flush()
-        self._member.is_overloaded = backend.open_operations > OVERLOAD_OPERATIONS
 
 
 def _ignore(result: Result) -> None:
