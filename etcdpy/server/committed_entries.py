@@ -18,6 +18,7 @@ from etcdpy.cluster.membership import MembershipError
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfChangeType
 from etcdpy.server.apply.alarms import NOSPACE
+from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.requests import decode_entry
 from etcdpy.server.errors import NoSpace, PermanentlyRemoved, UnreadableEntry
 from etcdpy.server.proposals import Result
@@ -186,7 +187,8 @@ class CommittedEntries:
             member_log.quota_exceeded(member.log, member.state.quota.limit_bytes)
             member.raise_no_space(lambda: None if proposal is None else proposal.done(result))
         elif proposal is None:
-            return
+            if isinstance(result.response, LargeTxnResponse):  # its proposal has timed out between two steps
+                result.response.close()
         elif kind == "compaction" and request.physical and result.error is None:
             member.background.compactions.when_finished(lambda: proposal.done(result))
         else:

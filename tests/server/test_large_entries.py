@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import math
+
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server import member as member_module
-from etcdpy.server.errors import CallerDeadline, TooManyRequests
+from etcdpy.server.apply import txn as txn_module
+from etcdpy.server.errors import CallerDeadline, Timeout, TooManyRequests
 from etcdpy.server.inbox import PROPOSAL_OVERHEAD_BYTES
 from tests.server.three_members import LEASE, ThreeMembers
 
@@ -148,3 +151,20 @@ def test_a_backlog_of_small_entries_is_applied_in_steps():
         leader.member.propose("put", pb.PutRequest(key=b"%d" % number).SerializeToString(), results.append)
     cluster.run_until(lambda: len(results) == KEYS)
     assert [result.revision for result in results] == list(range(2, KEYS + 2))
+
+
+def test_a_txn_that_ends_after_its_timeout_does_not_hold_up_compactions(monkeypatch):
+    monkeypatch.setattr(txn_module, "RESPONSE_BYTES_MAX", 0)
+    cluster, leader = filled()
+    member, store = leader.member, leader.member.state.store
+    read = pb.RangeRequest(key=b"big/0", range_end=b"big/100")
+    request = pb.TxnRequest(success=[{"request_range": read}, {"request_delete_range": DELETE_ALL}])
+    results = start(leader, "txn", request)
+    cluster.run_until(lambda: member.state.applier.is_busy)
+    member._pending.expire(math.inf, lambda proposal: Timeout())
+    cluster.run_until(lambda: not member.state.applier.is_busy)
+    assert isinstance(results[0].error, Timeout)
+
+    cluster.propose(leader, "compaction", pb.CompactionRequest(revision=store.revision))
+    assert store.compactor.is_pending
+    assert not store.compactor.is_held
