@@ -195,6 +195,10 @@ class Server:
         await self._maybe_defragment()
         if self._has_history and self.config.features["InitialCorruptCheck"]:
             await self._check_data()
+        if self._has_history and self.config.force_new_cluster:
+            await self._apply_log()
+            if self.failed.done():
+                return
         await self.peers.start(self._others)
         self._runtime.start()
         if self.config.initial_election_tick_advance:
@@ -243,6 +247,16 @@ class Server:
         error = await ended
         if error is not None:
             raise error
+
+    async def _apply_log(self) -> None:
+        """Apply all committed entries before the peer port starts.
+
+        Those of a forced new cluster remove the other members, which may still run and must not be heard.
+        """
+        applied: asyncio.Future[Exception | None] = self._loop.create_future()
+        self.member.when_caught_up(applied.set_result)
+        self._runtime.raft_loop.wake()
+        await _first(applied, self.failed)
 
     async def _create_root_user(self) -> None:
         made: asyncio.Future[Exception | None] = self._loop.create_future()

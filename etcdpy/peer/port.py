@@ -62,7 +62,6 @@ class PeerPort:
         self._listener = PeerListener(local_member, self.transport, log, tls)
         self._servers: list[asyncio.Server] = []
         self._ticking: asyncio.Task[None] | None = None
-        member.on_membership_change = self.update_peers
         member.on_state_replaced = self.reset_peers
         member.on_leader_change = self.calls.leader_changed
 
@@ -98,6 +97,7 @@ class PeerPort:
         """Accept connections, and connect to the members of the cluster and to `others`."""
         for member in others:
             self.transport.add(member.id, member.peer_urls)
+        self._member.on_membership_change = self.update_peers
         self.update_peers()
         await start_listeners(self._servers)
         self._ticking = self._loop.create_task(self._tick_forever())
