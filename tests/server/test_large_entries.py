@@ -8,6 +8,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server import member as member_module
+from etcdpy.server import renewal_batches
 from etcdpy.server.apply import txn as txn_module
 from etcdpy.server.errors import CallerDeadline, Timeout, TooManyRequests
 from etcdpy.server.inbox import PROPOSAL_OVERHEAD_BYTES
@@ -20,9 +21,9 @@ KEYS = 600
 DELETE_ALL = pb.DeleteRangeRequest(key=b"big/", range_end=b"big0")
 
 
-def filled(keys=KEYS):
+def filled(keys=KEYS, **settings):
     """Return a cluster with so many keys that deleting them takes about half a second, and its leader."""
-    cluster = ThreeMembers(rows_max=ROWS_MAX)
+    cluster = ThreeMembers(rows_max=ROWS_MAX, **settings)
     leader = cluster.elect()
     cluster.propose(leader, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=600))
     operations = [{"request_put": {"key": b"big/%d" % number, "lease": LEASE}} for number in range(keys)]
@@ -168,3 +169,20 @@ def test_a_txn_that_ends_after_its_timeout_does_not_hold_up_compactions(monkeypa
     cluster.propose(leader, "compaction", pb.CompactionRequest(revision=store.revision))
     assert store.compactor.is_pending
     assert not store.compactor.is_held
+
+
+def test_a_lease_outlasts_a_large_entry_for_which_its_forwarded_renewal_waits():
+    cluster, leader = filled(3 * KEYS, feature_gates="FastLeaseKeepAlive=false")
+    lessor, clock = leader.member.state.lessor, cluster.clock
+    for lease_id in (8, 9):
+        cluster.propose(leader, "lease_grant", pb.LeaseGrantRequest(ID=lease_id, TTL=2))
+    ends_at = clock.now + 2
+    cluster.run_until(lambda: clock.now >= ends_at - 0.7)
+    start_delete(cluster, leader)
+    ttls = []
+    leader.peer_api.renew_leases(renewal_batches.encode([8]), lambda _, body: ttls.append(body))
+    cluster.run_until(lambda: bool(ttls))
+    assert clock.now > ends_at + 0.3
+    assert ttls == [renewal_batches.encode([2])]
+    cluster.run_until(lambda: lessor.lookup(9) is None)
+    assert lessor.lookup(8) is not None

@@ -30,6 +30,10 @@ class LeaseExpiry:
         self._checks_per_tick = math.ceil(heartbeat_s / CHECK_INTERVAL_S_MAX)
         self._interval_s = heartbeat_s / self._checks_per_tick
         self._ticked_at = self._checked_at = self._checked_before = 0.0
+        # Without this gate, forwarded renewals wait for the entries that were committed before they arrived.
+        self._renews_at_once = member.config.features["FastLeaseKeepAlive"]
+        # The latest check whose committed entries are applied: now, at the last check, and at the one before.
+        self._applied_until = self._served_until = self._served_before = 0.0
         self._was_confirmed = True
         self._job = member.scheduler.job("leases", self._step, self._backlog)
 
@@ -45,6 +49,11 @@ class LeaseExpiry:
             return
         now, lessor = member.clock(), member.state.lessor
         self._checked_before, self._checked_at = self._checked_at, now
+        if self._renews_at_once:
+            self._applied_until = now
+        else:
+            member.when_caught_up(partial(self._caught_up, now))
+        self._served_before, self._served_until = self._served_until, self._applied_until
         if not lessor.is_primary:
             self._was_confirmed = True
             return
@@ -58,19 +67,22 @@ class LeaseExpiry:
         if checks_left > 1:
             member.background.call_later(self._interval_s, partial(self._check, ticked_at, checks_left - 1))
 
+    def _caught_up(self, checked_at: float, error: Exception | None) -> None:
+        self._applied_until = max(self._applied_until, checked_at)
+
     def _backlog(self) -> int:
         return len(self._revoking) + self._member.state.lessor.unqueued
 
     def _step(self) -> bool:
         """Revoke some of the leases that had already expired at the check before the last one.
 
-        Renewals that arrived before that check have been read since then, even if the process was paused.
+        Renewals that arrived before that check have been served since then, even if the process was paused.
         """
         member = self._member
         if not member.is_leader:
             return False
         now, lessor = member.clock(), member.state.lessor
-        free, grace_s = REVOKES_MAX - len(self._revoking), now - self._checked_before
+        free, grace_s = REVOKES_MAX - len(self._revoking), now - self._served_before
         for lease_id in lessor.expired(now, free, grace_s=grace_s):
             self._revoke(lease_id)
         has_checkpoints = self._checkpoints_leases and self._checkpoint_leases()
