@@ -21,12 +21,14 @@ class LeaderMonitor:
         self._member = member
         self._silence_s = SILENT_HEARTBEATS * member.config.heartbeat_interval_ms / 1000
         self._heard_at = member.clock()
+        self._leader = 0  # at the last report
 
     def received(self, message: Message) -> None:
         """Record a message, before raft processes it."""
-        node = self._member.node
-        # The first message of a new leader arrives before raft knows it.
-        if message.from_ == node.leader or (message.type in LEADER_TYPES and message.term >= node.term):
+        # The second condition is for a new leader, which is not known here before the next report.
+        if message.from_ == self._leader or (
+            message.type in LEADER_TYPES and message.term >= self._member.node.term
+        ):
             self._heard_at = self._member.clock()
         if message.context == CAMPAIGN_EARLY:
             self.report()
@@ -34,7 +36,7 @@ class LeaderMonitor:
     def report(self) -> None:
         """Report to raft whether the leader is gone. Called before each tick."""
         member = self._member
-        leader = member.node.leader
+        leader = self._leader = member.node.leader
         member.node.report_leader_gone(
             leader not in (0, member.member_id)
             and member.clock() - self._heard_at >= self._silence_s

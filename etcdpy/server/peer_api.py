@@ -7,6 +7,7 @@ snapshot files belong to the package `peer`.
 from __future__ import annotations
 
 import json
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from google.protobuf.message import DecodeError
@@ -72,7 +73,7 @@ class PeerApi:
         """Process a raft message of another member."""
         if self.observer is not None:
             self.observer.received(message)
-        self.member.run(lambda: self._step(message))
+        self.member.run(partial(self._step, message))
 
     def _step(self, message: RaftMessage) -> None:
         try:

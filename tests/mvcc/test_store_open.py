@@ -44,19 +44,26 @@ def test_opening_a_store_reads_no_keys(disk: "Disk", monkeypatch: pytest.MonkeyP
         disk.put(b"key%d" % number, b"v", 0 if number else 77)
     disk.reopen()
     read: list[int] = []
-    pieces = type(disk.backend).pieces
+    paged: list[int] = []
+    pieces, page = type(disk.backend).pieces, type(disk.backend).page
 
     def count(backend: object, *arguments: object) -> "Iterator[list[tuple[bytes, bytes]]]":
         for rows in pieces(backend, *arguments):  # type: ignore[arg-type]
             read.append(len(rows))
             yield rows
 
+    def count_page(backend: object, *arguments: object) -> "tuple[list[tuple[bytes, bytes]], bytes | None]":
+        rows, position = page(backend, *arguments)  # type: ignore[arg-type]
+        paged.append(len(rows))
+        return rows, position
+
     monkeypatch.setattr(type(disk.backend), "pieces", count)
+    monkeypatch.setattr(type(disk.backend), "page", count_page)
     store = Store(disk.backend)
     assert store.revision == 1001
     assert list(store.attached_leases()) == [(77, b"key0")]
     # One segment of the key counts and one attached key.
-    assert sum(read) == 2
+    assert sum(read) + sum(paged) == 2
 
 
 def test_compacted_revision_of_wrong_length_is_corrupt(disk: "Disk") -> None:

@@ -28,6 +28,7 @@ NOT_SIMULATED = frozenset(
         "abandon",
         "view",
         "open_readers",
+        "observe_file",
         "entries",
         "sync",
         "defragment",

@@ -116,11 +116,10 @@ async def of_append() -> CallPath:
             await wait_until(lambda earlier=earlier: store.revision >= earlier)
             target = earlier + 1
             path = CallPath()
-            sending = loop.run_in_executor(None, put)
+            put()  # blocks this member, so that it receives the entry and its commit in one turn
             while store.revision < target:
                 with path:
                     await asyncio.sleep(0)
-            await sending
             paths.append(path)
         return shortest(paths)
 

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from etcdpy.backend import Bucket
 from etcdpy.raft.messages import MessageType, Role
 from etcdpy.server.apply.requests import kind_of
 
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import Entry, HardState, Message, Ready
     from etcdpy.raft.raw_node import RawNode
+    from etcdpy.testing.simulation.backend import Database
 
 
 # The number of committed changes that a leader may not have applied yet, plus one.
@@ -229,6 +231,15 @@ class StoreChecker:
                 names.append(key)
         if known is not value and known != value:
             raise Violation(f"revision {int.from_bytes(key[:8], 'big')} is {value!r}, elsewhere {known!r}")
+
+    def flushed(self, id_: int, database: Database) -> None:
+        """Check that a database has no record of an entry after its index."""
+        known = self._states.get(database.index)
+        revision = int.from_bytes(max(database.buckets[Bucket.KEY], default=b"")[:8], "big")
+        if known is not None and revision > known[0]:
+            raise Violation(
+                f"{id_:x} has flushed revision {revision} with index {database.index} of {known[0]}"
+            )
 
     def applied(self, id_: int, index: int, revision: int, digest: int) -> None:
         """Check the state of a member that has applied all entries up to `index`."""

@@ -316,6 +316,7 @@ class Process:
         def committed(_: object) -> None:
             if self.alive and not self.maybe_postpone(committed):
                 self.member.run(commit)
+                self.world.store_checker.flushed(self.machine.id, self.machine.database)
                 self.run_pending()
 
         self.world.clock.later(0.002 + 0.05 * self.world.rng.random(), committed)
