@@ -13,9 +13,13 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import ConfChange
     from etcdpy.raft.raw_node import RawNode
+    from etcdpy.server.proposals import PendingProposals
 
 # Memory of a waiting proposal besides its data: the call, its callbacks and the pending proposal.
 PROPOSAL_OVERHEAD_BYTES: Final = 1024
+# More requests than this are passed to raft in parts, one after the other. A follower forwards each part in
+# one message, which has to fit the limits of the peer port.
+PART_BYTES: Final = 16 << 20
 
 
 class Inbox:
@@ -31,7 +35,9 @@ class Inbox:
         request_bytes: the memory that `requests` hold.
     """
 
-    def __init__(self, on_taken: Callable[[list[bytes]], None]) -> None:
+    def __init__(self, pending: PendingProposals, on_taken: Callable[[list[bytes]], None]) -> None:
+        self._pending = pending
+        self._part_end = b""  # the last request of the part that has to be answered before the next one
         self._on_taken = on_taken
         self.requests: deque[bytes] = deque()
         self.decisions: list[tuple[int, bytes]] = []
@@ -44,14 +50,35 @@ class Inbox:
 
     def propose_requests(self, node: RawNode) -> None:
         """Pass the requests to raft. They stay here if it refuses them, as during a change of leader."""
-        datas = list(self.requests)
+        if self._part_end:
+            if self._part_end in self._pending:
+                return
+            self._part_end = b""
+        datas = list(self.requests) if self.request_bytes <= PART_BYTES else self._first_part()
         try:
             node.propose(datas)
         except ProposalDropped:
             return
         self._on_taken(datas)
-        self.requests.clear()
-        self.request_bytes = 0
+        if len(datas) == len(self.requests):
+            self.requests.clear()
+            self.request_bytes = 0
+            return
+        for _ in datas:
+            self.request_bytes -= len(self.requests.popleft()) + PROPOSAL_OVERHEAD_BYTES
+        self._part_end = datas[-1]
+
+    def _first_part(self) -> list[bytes]:
+        """Return the first requests, about `PART_BYTES`."""
+        part: list[bytes] = []
+        size = 0
+        for data in self.requests:
+            # The copies of a repeated login are not pending, and have to stay beside it.
+            if size >= PART_BYTES and part[-1] in self._pending and data in self._pending:
+                break
+            part.append(data)
+            size += len(data) + PROPOSAL_OVERHEAD_BYTES
+        return part
 
     def propose_changes(self, node: RawNode) -> None:
         """Pass the configuration changes to raft, as far as it takes them."""

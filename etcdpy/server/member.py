@@ -141,7 +141,7 @@ class Member:
         self._reads = ReadQueue(request_ids.next, self.request_timeout_s)
         self._leader_monitor = LeaderMonitor(self)
         self._lost = LostProposals(self, self._pending)
-        self._inbox = Inbox(self._lost.handed_over)
+        self._inbox = Inbox(self._pending, self._lost.handed_over)
         self._forwarded = ForwardedProposals(node, config.election_ticks)
         self.committed = CommittedEntries(self, self._pending)
         self._transfers: list[tuple[int, float, Callable[[Exception | None], None]]] = []

@@ -7,8 +7,8 @@ import math
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server import inbox, renewal_batches
 from etcdpy.server import member as member_module
-from etcdpy.server import renewal_batches
 from etcdpy.server.apply import txn as txn_module
 from etcdpy.server.errors import CallerDeadline, Timeout, TooManyRequests
 from etcdpy.server.inbox import PROPOSAL_OVERHEAD_BYTES
@@ -117,6 +117,24 @@ def test_the_largest_honest_load_of_writes_may_wait(monkeypatch, count, value_by
     for _ in range(count):
         leader.member.propose("put", request, results.append)
     assert results == []
+
+
+def test_many_waiting_writes_are_forwarded_in_parts(monkeypatch):
+    cluster = ThreeMembers()
+    leader = cluster.elect()
+    follower = next(one for one in cluster.processes if one is not leader)
+    monkeypatch.setattr(inbox, "PART_BYTES", 10 * PROPOSAL_OVERHEAD_BYTES)
+    parts, results = [], []
+    propose = follower.node.propose
+    monkeypatch.setattr(follower.node, "propose", lambda datas: (parts.append(len(datas)), propose(datas)))
+    cluster.propose(follower, "put", pb.PutRequest(key=b"first"))
+    parts.clear()
+    for number in range(25):
+        follower.member.propose("put", pb.PutRequest(key=b"%d" % number).SerializeToString(), results.append)
+    follower.run_pending()
+    assert parts == [10]
+    cluster.run_until(lambda: len(results) == 25)
+    assert (parts, [result.revision for result in results]) == ([10, 10, 5], list(range(3, 28)))
 
 
 def test_a_write_that_has_waited_for_its_whole_timeout_is_never_applied(monkeypatch):

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from etcdpy.backend import Backend
+from etcdpy.backend import Backend, BackendCorrupt, Bucket
 from etcdpy.lease import LeaseNotFound, Lessor
 from etcdpy.mvcc import Store
 from etcdpy.mvcc.watch import WatchHub
@@ -143,6 +143,15 @@ def test_deleted_keys_count_as_work(open_state):
     pauses = []
     assert state.apply(everything, lambda: pauses.append(1)) == b""
     assert len(pauses) >= len(KEYS) // ROWS_MAX
+
+
+def test_a_missing_record_does_not_publish_half_of_a_delete(open_state):
+    state = open_state("db", ROWS_MAX)
+    state.apply(pb.TxnRequest(success=puts(KEYS)))
+    state.backend.delete(Bucket.KEY, state.backend.last(Bucket.KEY)[0])
+    with pytest.raises(BackendCorrupt, match="no record"):
+        state.apply(pb.DeleteRangeRequest(key=b"\0", range_end=b"\0", prev_kv=True))
+    assert (state.store.revision, state.store.counts.total) == (2, len(KEYS))
 
 
 def test_a_refused_request_leaves_no_open_transaction(open_state):

@@ -11,8 +11,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, cast
 
+from etcdpy.backend.errors import damaged
 from etcdpy.lease import LeaseError
-from etcdpy.mvcc import MvccError
+from etcdpy.mvcc import CorruptStore, MvccError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply import txn as txns
 from etcdpy.server.errors import ServerError
@@ -66,6 +67,7 @@ class SteppedWrite:
 
         Raises:
             ServerError, MvccError, LeaseError: the request is refused. Nothing has been written.
+            BackendCorrupt: a record is missing.
         """
         steps = self._steps
         assert steps is not None, "no request was prepared"
@@ -82,6 +84,9 @@ class SteppedWrite:
         except StopIteration as end:
             self._publish()
             return cast("Response", end.value)
+        except CorruptStore as error:
+            # As a refusal it would publish the writes so far. This error ends the member without a flush.
+            raise damaged(self._store.backend.path, str(error)) from error
         except (ServerError, MvccError, LeaseError):
             self._publish()
             raise
