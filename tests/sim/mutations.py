@@ -107,8 +107,8 @@ def propose_twice() -> Any:
 
     def check(self: Any) -> None:
         member = self._member
-        while self._terms and self._terms[0].number < member.raft_term:
-            for data in self._pending.of_term(self._terms.popleft().number):
+        while self.terms and self.terms[0].number < member.raft_term:
+            for data in self._pending.of_term(self.terms.popleft().number):
                 if kind_of(data) == "put":
                     member._inbox.add_request(data)
 
@@ -302,7 +302,7 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
 
 
 # Bugs that few seeds find: a seed that does. The search starts there, to be quick.
-FIRST_SEEDS = {"elect_early_without_longer_leases": 21, "forward_revocations": 61, "skip_term_check": 28}
+FIRST_SEEDS = {"elect_early_without_longer_leases": 28, "forward_revocations": 132, "skip_term_check": 30}
 
 
 def seeds_until_found(name: str, seeds_max: int = SEEDS_MAX, turns: int = TURNS) -> tuple[int, str]:
@@ -314,6 +314,8 @@ def seeds_until_found(name: str, seeds_max: int = SEEDS_MAX, turns: int = TURNS)
             try:
                 Simulator(seed, size_of(seed)).run(turns)
             except Failed as failed:
+                if isinstance(failed.cause, AttributeError | TypeError):
+                    raise  # the patch no longer fits the code
                 return count, f"{type(failed.cause).__name__} in turn {failed.turn}: {failed.cause}"
     return 0, ""
 
