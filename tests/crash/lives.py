@@ -19,6 +19,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import HardState, Ready, Snapshot
 from etcdpy.server.platform import DEFAULT_LIMITS
+from etcdpy.server.scheduler import Scheduler
 from etcdpy.server.startup import bootstrap
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.utl import main as utl
@@ -324,6 +325,7 @@ class Install(Scenario):
             databases=databases,
             randrange=random.Random(1).randrange,
             tokens=NoTokens(),
+            scheduler=Scheduler(lambda step: None),
             limits=DEFAULT_LIMITS,
             extension=V2Extension,
         )
