@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 SYSTEM_PATH = "/usr/bin:/usr/local/bin:/bin"
+# Looked up once, because some tests change the home directory.
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "etcdpy-tests"
 GO_MODULES = Path(__file__).parent.parent / "go"
 GO_RELEASES = ("3.5.1", "3.5", "3.6", "3.7")
 REFERENCE_RELEASE = "3.7"
@@ -146,11 +148,10 @@ def built_kubernetes_tests(package: str = ".") -> Path:
 @contextlib.contextmanager
 def locked_cache() -> Iterator[Path]:
     """Lock the directory of built programs and yield it. Other processes wait for the lock."""
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "etcdpy-tests"
-    cache.mkdir(parents=True, exist_ok=True)
-    with (cache / "lock").open("w") as lock:
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with (CACHE / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        yield cache
+        yield CACHE
 
 
 def version_text(program: str, argument: str = "version") -> str:
