@@ -204,6 +204,7 @@ def read_bounded(store: Store, **fields) -> tuple[list[int], int]:
     return [int(KeyValue.FromString(kv).key) for kv in kvs], reader.count
 
 
+@pytest.mark.patches
 def test_tombstones_count_as_work(store: Store) -> None:
     write(store, range(400))
     write(store, range(3, 399), None)
@@ -214,6 +215,7 @@ def test_tombstones_count_as_work(store: Store) -> None:
     assert read_bounded(store, sort_order="DESCEND", limit=1) == ([399], 4)
 
 
+@pytest.mark.patches
 def test_links_count_as_work(store: Store) -> None:
     first = write(store, range(40))
     for _ in range(30):
@@ -223,6 +225,7 @@ def test_links_count_as_work(store: Store) -> None:
 
 
 @pytest.mark.parametrize("changes", [5, 300])
+@pytest.mark.patches
 def test_count_at_an_older_revision_leaves_out_later_changes(store: Store, changes: int) -> None:
     first = write(store, range(0, 800, 2))
     write(store, [101, 101, *range(201, 201 + changes)])
@@ -231,6 +234,7 @@ def test_count_at_an_older_revision_leaves_out_later_changes(store: Store, chang
     assert read_bounded(store, key=b"0003", revision=first, limit=1) == ([4], 398)
 
 
+@pytest.mark.patches
 def test_put_among_tombstones_splits_a_segment_in_steps(store: Store) -> None:
     write(store, range(300))
     write(store, range(300), None)
@@ -245,6 +249,7 @@ def test_put_among_tombstones_splits_a_segment_in_steps(store: Store) -> None:
         assert reopened.range(key, ALL, count_only=True).count == len(store.range(key, ALL).kvs)
 
 
+@pytest.mark.patches
 def test_sorted_list_with_a_limit_reads_only_its_values(store: Store) -> None:
     write(store, range(300))
     write(store, [250, 7])
@@ -253,6 +258,7 @@ def test_sorted_list_with_a_limit_reads_only_its_values(store: Store) -> None:
 
 
 @pytest.mark.parametrize("target", ["KEY", "VALUE"])
+@pytest.mark.patches
 def test_step_reads_few_large_values(store: Store, target: str) -> None:
     write(store, range(6), b"v" * (STEP_BYTES // 2))
     reader, kvs = open_range(store, sort_target=target), []
