@@ -198,7 +198,7 @@ def test_a_watch_continues_when_its_member_fails(candidate: Kind, tmp_path: Path
         client.put("k", "1")
         assert next(watch).value == b"1"
         cluster.kill(cluster.members[0])  # the first endpoint
-        client.put("k", "2")
+        eventually(lambda: client.put("k", "2"))  # the client does not repeat a write of unknown outcome
         assert next(watch).value == b"2"
 
 
