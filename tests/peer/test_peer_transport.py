@@ -296,9 +296,13 @@ def test_stream_is_reopened_after_an_exception_in_the_receiver() -> None:
             two.member.step = fail  # type: ignore[method-assign]
             one.transport.send([heartbeat(2, 1)])
             await wait_until(lambda: two.transport.metrics.peer(1).received_failures)
+
+            def heartbeat_arrives() -> bool:
+                one.transport.send([heartbeat(2, 1)])  # lost until the sender sees that the stream ended
+                return not two.member.received.empty()
+
+            await wait_until(heartbeat_arrives)
             await connect(one, two)
-            one.transport.send([heartbeat(2, 1)])
-            await two.member.received.get()
 
     run(scenario)
 
