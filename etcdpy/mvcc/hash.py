@@ -83,7 +83,7 @@ class KeepSet:
         return entry is None or entry[:REVISION_BYTES] == record[:REVISION_BYTES]
 
     def search(self, rows_max: int) -> bool:
-        """Look for a record of the set among the next keys. Return whether the search has to continue."""
+        """Read up to `rows_max` index rows to decide `is_empty`. Return whether it is still undecided."""
         if self._position is not None:
             rows, self._position = self._rows.page(_INDEX, self._position, None, rows_max)
             if any(self._is_needed(newest) for _, newest in rows):

@@ -405,7 +405,10 @@ class WatchHub:
         return self.has_unsynced
 
     def _step_pass(self, watchers_max: int) -> None:
-        """Continue a pass or start one. The two take turns, so that nobody waits for a large revision."""
+        """Send history to watchers that are behind: one step of a running pass or of a new one.
+
+        Running and new passes take turns, so that no watcher waits for a large revision.
+        """
         served = {revision for history in self._passes for revision in history.revisions}
         revisions = [revision for revision in self._unsynced if revision not in served]
         self._turn += 1

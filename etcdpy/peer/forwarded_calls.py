@@ -86,7 +86,7 @@ class _Renewal(NamedTuple):
 
 
 class _Attempt:
-    """A request on its way. `repeat` queues its contents again."""
+    """A request to the leader that has no response yet. `repeat` queues its contents again."""
 
     __slots__ = ("cancel", "is_slow", "repeat", "sent_at")
 
