@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 
     from etcdpy.proto import rpc_pb2 as pb
     from etcdpy.server.member import Member
+    from etcdpy.server.platform import Worker
     from etcdpy.server.proposals import Done
-    from etcdpy.server.snapshots import Worker
 
 T = TypeVar("T")
 

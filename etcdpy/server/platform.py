@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
     from etcdpy.auth import Tokens
     from etcdpy.server.scheduler import Scheduler
-    from etcdpy.server.snapshots import Worker
     from etcdpy.server.startup.databases import Databases
 
 T = TypeVar("T")
@@ -79,6 +78,13 @@ class Timer(Protocol):
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> object: ...
 
 
+class Worker(Protocol):
+    """Runs jobs in other threads."""
+
+    def run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
+        """Run `job` in a thread, then `done` on the event loop with its result or its error."""
+
+
 class MemberLoop:
     """Schedules the callbacks of one member on the event loop.
 
@@ -125,7 +131,7 @@ class MemberLoop:
 
 
 class ThreadWorker:
-    """`server.snapshots.Worker` with the threads of `pool`, or of the event loop's default executor."""
+    """`Worker` with the threads of `pool`, or of the event loop's default executor."""
 
     def __init__(self, loop: MemberLoop, pool: Executor | None = None) -> None:
         self._loop = loop

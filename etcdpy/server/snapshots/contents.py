@@ -1,0 +1,78 @@
+"""What a snapshot of a view contains: the raft snapshot that describes it, and etcd's buckets."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING
+
+from etcdpy.backend import ETCD_BUCKETS, NAMES, Bucket
+from etcdpy.cluster.membership import Membership
+from etcdpy.cluster.version import Version
+from etcdpy.raft.messages import Snapshot
+
+if TYPE_CHECKING:
+    from etcdpy import bolt
+    from etcdpy.backend import Reader
+    from etcdpy.raft.messages import ConfState
+    from etcdpy.server.extension import Extension
+
+CONSISTENT_INDEX, TERM = b"consistent_index", b"term"
+CONF_STATE, STORAGE_VERSION = b"confState", b"storageVersion"
+FIRST_WITH_STORAGE_VERSION = Version(3, 6)
+
+
+class _Buckets:
+    """Adapts a read-only view to the interface of a backend. `put` and `delete` must not be called."""
+
+    def __init__(self, view: Reader) -> None:
+        self.get = view.get
+        self.items = view.items
+
+    def put(self, bucket: Bucket, key: bytes, value: bytes) -> None:
+        raise AssertionError("a view is read-only")
+
+    def delete(self, bucket: Bucket, key: bytes) -> None:
+        raise AssertionError("a view is read-only")
+
+
+def describe(view: Reader, extension: type[Extension]) -> tuple[Snapshot, str]:
+    """Return the raft snapshot that describes a view, and the storage version (empty before etcd 3.6)."""
+    buckets = _Buckets(view)
+    membership = Membership(buckets)
+    head = Snapshot(
+        _number(view, CONSISTENT_INDEX),
+        _number(view, TERM),
+        membership.conf_state(),
+        extension(buckets, membership).snapshot_data(),
+    )
+    version = membership.cluster_version
+    is_new = version is not None and version >= FIRST_WITH_STORAGE_VERSION
+    return head, str(version) if is_new else ""
+
+
+def _number(view: Reader, name: bytes) -> int:
+    return int.from_bytes(view.get(Bucket.META, name) or b"", "big")
+
+
+def database(view: Reader, conf_state: ConfState, version: str) -> dict[bytes, bolt.Source]:
+    """Return the contents of etcd's buckets by name, for a bbolt file."""
+
+    def source(bucket: Bucket) -> bolt.Source:
+        return lambda: view.items(bucket)
+
+    meta = dict(view.items(Bucket.META))
+    meta[CONF_STATE] = encode_conf_state(conf_state)
+    meta.pop(STORAGE_VERSION, None)
+    if version:
+        meta[STORAGE_VERSION] = version.encode()
+    buckets = {NAMES[bucket]: source(bucket) for bucket in ETCD_BUCKETS}
+    return buckets | {NAMES[Bucket.META]: lambda: sorted(meta.items())}
+
+
+def encode_conf_state(conf_state: ConfState) -> bytes:
+    """Return the JSON that Go writes: without empty lists."""
+    fields: dict[str, object] = {"voters": conf_state.voters} if conf_state.voters else {}
+    if conf_state.learners:
+        fields["learners"] = conf_state.learners
+    fields["auto_leave"] = conf_state.auto_leave
+    return json.dumps(fields, separators=(",", ":")).encode()

@@ -1,0 +1,150 @@
+"""Converts a received bbolt file to a database of this program, `<index>.snap.db`.
+
+Raft receives the snapshot message after that file has been synced. When the log names the snapshot, the file
+replaces the member's database. If the member dies before that, it finds the file at its next start.
+"""
+
+from __future__ import annotations
+
+import mmap
+import tempfile
+from contextlib import suppress
+from typing import TYPE_CHECKING, BinaryIO
+
+from etcdpy import bolt
+from etcdpy.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
+from etcdpy.cluster.membership import CorruptMembership, Membership
+from etcdpy.cluster.v2_format import load_store
+from etcdpy.fsync import sync_path
+from etcdpy.mvcc import CorruptStore
+from etcdpy.mvcc.record_import import import_records
+from etcdpy.server.snapshots.contents import CONSISTENT_INDEX
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from pathlib import Path
+
+    from etcdpy.raft.messages import Snapshot
+    from etcdpy.server.extension import Extension
+
+LOCK_SUFFIX = "-lock"
+
+
+class BadSnapshot(Exception):
+    """The received data is not a snapshot of this cluster. The text says why."""
+
+
+class ReceivedDatabases:
+    """Databases that were received with snapshots and have not been installed."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+
+    def path(self, index: int) -> Path:
+        """Return the path of the database for the snapshot at `index`."""
+        return self._directory / f"{index:016x}.snap.db"
+
+    def open_staging(self) -> BinaryIO:
+        """Return an unnamed temporary file for the received bytes."""
+        return tempfile.TemporaryFile(dir=self._directory)
+
+    def convert(self, source: BinaryIO, head: Snapshot, extension: type[Extension]) -> None:
+        """Convert a received bbolt file to a database of this program and fsync it. Runs in a worker thread.
+
+        Raises:
+            BadSnapshot: the file is damaged or does not belong to the raft snapshot `head`.
+            OSError, BackendError: the database cannot be written.
+        """
+        target = self.path(head.index)
+        if target.exists():
+            return
+        staging = target.with_name("tmp." + target.name)
+        _remove(staging)
+        try:
+            with (
+                mmap.mmap(source.fileno(), 0, access=mmap.ACCESS_READ) as data,
+                bolt.BoltFile(data) as reader,
+            ):
+                _convert(reader, staging, head, extension)
+        except (ValueError, bolt.BoltError, CorruptStore, CorruptMembership) as error:
+            # ValueError: an empty file cannot be mapped, or the membership cannot be parsed.
+            _remove(staging)
+            raise BadSnapshot(str(error)) from error
+        except BaseException:
+            _remove(staging)
+            raise
+        _remove_lock(staging)
+        staging.rename(target)
+        sync_path(self._directory)
+
+    def install(self, index: int, place: Path) -> None:
+        """Replace the database at `place`, which must not be open, with that of the snapshot at `index`.
+
+        Raises:
+            OSError: there is no such database.
+        """
+        _remove_lock(place)
+        self.path(index).replace(place)
+        sync_path(self._directory)
+
+    def clean(self) -> None:
+        """Remove databases that are incomplete or were never installed. Called when the member starts."""
+        for pattern in ("*.snap.db", "*.snap.db" + LOCK_SUFFIX):
+            for path in self._directory.glob(pattern):
+                path.unlink(missing_ok=True)
+
+    def clean_up_to(self, index: int) -> None:
+        """Remove the databases of snapshots up to `index`."""
+        for path in self._directory.glob("[0-9a-f]*.snap.db"):
+            if int(path.name.partition(".")[0], 16) <= index:
+                path.unlink(missing_ok=True)
+
+
+def _convert(reader: bolt.BoltFile, target: Path, head: Snapshot, extension: type[Extension]) -> None:
+    known = set(reader.buckets())
+    with_records = NAMES[Bucket.KEY]
+    leases = set()
+    backend = Backend.open(target, batch_operations_max=1 << 30, sync=False)
+    try:
+        for bucket in ETCD_BUCKETS:
+            name = NAMES[bucket]
+            if name not in known or name == with_records:
+                continue
+            for key, value in reader.items(name):
+                backend.put(bucket, key, value)
+                if bucket is Bucket.LEASE:
+                    leases.add(int.from_bytes(key, "big", signed=True))
+        _check_index(backend, head)
+        if head.data:
+            # Members of 3.5 store the whole membership only in the JSON data, not in the database.
+            Membership(backend).replace(load_store(head.data))
+            extension.import_snapshot(head.data, backend)
+        backend.flush_sync()
+        import_records(backend, _records(reader, with_records, known), leases)
+        backend.set_consistent(head.index, head.term)
+        backend.flush_sync()
+        backend.sync()
+    finally:
+        backend.abandon()
+
+
+def _records(reader: bolt.BoltFile, name: bytes, known: set[bytes]) -> Iterable[tuple[bytes, bytes]]:
+    records: Iterator[tuple[bytes, bytes]] = reader.items(name) if name in known else iter(())
+    return records
+
+
+def _check_index(backend: Backend, head: Snapshot) -> None:
+    index = int.from_bytes(backend.get(Bucket.META, CONSISTENT_INDEX) or b"", "big")
+    if index > head.index:
+        raise BadSnapshot(f"the database is at index {index}, the snapshot at {head.index}")
+
+
+def _remove(path: Path) -> None:
+    path.unlink(missing_ok=True)
+    _remove_lock(path)
+
+
+def _remove_lock(path: Path) -> None:
+    """Remove the lock file that LMDB has created for a database. It contains no data."""
+    with suppress(FileNotFoundError):
+        path.with_name(path.name + LOCK_SUFFIX).unlink()
