@@ -129,6 +129,7 @@ class Compactor:
         revision: the oldest revision that readers may use, -1 if nothing was compacted.
         finished_revision: the revision of the last compaction that has removed its records.
         is_pending: whether `step` has work.
+        pauses: the number of snapshots that read the records. While there is one, `step` changes nothing.
     """
 
     def __init__(self, backend: Backend, metrics: StoreMetrics) -> None:
@@ -140,6 +141,7 @@ class Compactor:
         # By revision, each with whether it can be compared with other members' hashes.
         self._hashes: dict[int, tuple[HashKV, bool]] = {}
         self._holds: set[ReadHold] = set()
+        self.pauses = 0
         self.is_pending = self.revision > self.finished_revision
         if self.is_pending:  # it was interrupted
             self._waiting.append(
@@ -175,6 +177,8 @@ class Compactor:
 
     def step(self, limit: int = 1000) -> bool:
         """Check about `limit` records, none while the compaction is held; return whether work remains."""
+        if self.pauses:
+            return self.is_pending
         if self._waiting and not self.is_held and not self._waiting[0].step(limit):
             self._finish(self._waiting.pop(0))
             self.is_pending = bool(self._waiting)

@@ -74,6 +74,8 @@ class Compactions:
         if self._started_at is None:
             self._started_at = began
         is_disk_behind = state.backend.pending_operations > COMPACTION_OPERATIONS_MAX
+        if state.store.compactor.pauses:
+            return False  # the next tick tries again
         if state.applier.is_busy or is_disk_behind or self._waits_for_reads(began):
             return False
         has_more = state.store.compactor.step(min(config.compaction_batch_limit, member.scheduler.rows_max))
