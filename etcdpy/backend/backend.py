@@ -23,11 +23,11 @@ import lmdb
 
 from etcdpy.backend.batch import Batch
 from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
-from etcdpy.backend.committer import Committer, Done, Job, call_all, ignore, write_batch
+from etcdpy.backend.committer import Committer, Done, Job, call_all, ignore, put_rows, write_batch
 from etcdpy.backend.defragment import Copy
 from etcdpy.backend.environment import MAP_BYTES, Database, remove_file
 from etcdpy.backend.errors import BackendClosed, BackendCorrupt, BackendError, explained, translate
-from etcdpy.backend.long_keys import CHUNK, Row
+from etcdpy.backend.long_keys import CHUNK, Row, put_long
 from etcdpy.backend.metrics import BackendMetrics
 from etcdpy.backend.reader import AFTER, PIECE_ROWS_MAX, Reader
 
@@ -427,6 +427,27 @@ class Backend:
             self._finish_flush(failure)
             raise
         self._finish_flush(None)
+
+    def append(self, bucket: int, rows: list[Row]) -> None:
+        """Write sorted rows at once and without a batch, to fill a new file. Raises BackendError."""
+        assert self._committer is None, "only the committer thread may write"
+        assert not self._open_values[bucket], f"bucket {bucket} has unflushed changes"
+        if not rows:
+            return
+        database = self._database
+        db, short = database.buckets[bucket], [row for row in rows if len(row[0]) <= CHUNK]
+        try:
+            with database.env.begin(write=True) as txn:
+                if short:
+                    put_rows(txn, db, short)
+                if len(short) < len(rows):
+                    for key, value in rows:
+                        if len(key) > CHUNK:
+                            put_long(txn, bucket, db, database.tails, key, value)
+        except lmdb.Error as error:
+            raise translate(error, self.path) from error
+        self._reader.close()
+        self._renew_reader()
 
     def sync(self) -> None:
         """Fsync all flushes so far, for a backend that was opened with `sync=False`."""

@@ -9,7 +9,9 @@ are not supported, because etcd has none.
 from __future__ import annotations
 
 import mmap
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections import deque
+from itertools import chain
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.bolt.errors import CorruptFile, NoSuchBucket
 from etcdpy.bolt.page import (
@@ -46,18 +48,26 @@ _IDS_COUNT_OVERFLOW: Final = 0xFFFF
 _PAGE_ID_BYTES: Final = 8
 
 
-class _Node(NamedTuple):
+Row = tuple[bytes, bytes]
+
+
+class _Node:
     """Position and header of a tree page or an inline bucket.
 
     The keys have to be in the range [low, high).
     """
 
-    offset: int
-    end: int
-    flags: int
-    elements: int
-    low: bytes
-    high: bytes | None
+    __slots__ = ("elements", "end", "flags", "high", "low", "offset")
+
+    def __init__(
+        self, offset: int, end: int, flags: int, elements: int, low: bytes, high: bytes | None
+    ) -> None:
+        self.offset = offset
+        self.end = end
+        self.flags = flags
+        self.elements = elements
+        self.low = low
+        self.high = high
 
 
 class BoltFile:
@@ -103,77 +113,108 @@ class BoltFile:
         """Return the names of all buckets in ascending order."""
         return list(self._find_roots())
 
-    def items(self, bucket: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def items(self, bucket: bytes) -> Iterator[Row]:
         """Yield the keys and values of a bucket in ascending order. Raises NoSuchBucket and CorruptFile."""
         roots = self._find_roots()
         if bucket not in roots:
             raise NoSuchBucket(bucket)
-        return self._walk_bucket(roots[bucket], _VisitedPages(self.meta.high_water))
+        visited = _VisitedPages(self.meta.high_water)
+        return chain.from_iterable(self._walk_rows(self._root_node(roots[bucket], visited), visited))
 
     def check(self) -> None:
         """Read all records and check that every page is either used once or free. Raises CorruptFile."""
+        self.check_pages()
+        for bucket in self.buckets():
+            deque(self.items(bucket), maxlen=0)
+
+    def check_pages(self) -> dict[bytes, int]:
+        """As `check`, but leave the records to `items`. Return the number of records of each bucket."""
         visited = _VisitedPages(self.meta.high_water)
-        for _ in self._walk_elements(self._node(self.meta.root, visited), visited):
-            pass
-        for root in self._find_roots().values():
-            for _ in self._walk_bucket(root, visited):
-                pass
+        deque(self._walk_leaves(self._node(self.meta.root, visited), visited), maxlen=0)
+        counts: dict[bytes, int] = {}
+        for name, root in self._find_roots().items():
+            count = 0
+            for leaf in self._walk_leaves(self._root_node(root, visited), visited):
+                count += leaf.elements
+            counts[name] = count
         if self.meta.freelist != NO_FREELIST:
             self._check_freelist(visited)
+        return counts
 
     def _find_roots(self) -> dict[bytes, tuple[int, int]]:
         """Return the location of each bucket's root: (page id, 0), or start and end of an inline bucket."""
         if self._roots is None:
-            roots = {}
+            roots: dict[bytes, tuple[int, int]] = {}
             visited = _VisitedPages(self.meta.high_water)
-            for flags, name, start, end in self._walk_elements(self._node(self.meta.root, visited), visited):
-                if flags != BUCKET_FLAG or end - start < BUCKET_HEADER.size:
-                    raise CorruptFile(f"{name!r} in the root is not a bucket")
-                root, _ = BUCKET_HEADER.unpack_from(self._data, start)
-                if root != INLINE_ROOT and end - start != BUCKET_HEADER.size:
-                    raise CorruptFile(f"bucket {name!r} has a root page and {end - start} bytes of value")
-                roots[name] = (start + BUCKET_HEADER.size, end) if root == INLINE_ROOT else (root, 0)
+            previous = b""
+            for leaf in self._walk_leaves(self._node(self.meta.root, visited), visited):
+                position = leaf.offset + HEADER_BYTES
+                for name, value in self._read_leaf(leaf, previous, BUCKET_FLAG):
+                    if len(value) < BUCKET_HEADER.size:
+                        raise CorruptFile(f"{name!r} in the root is not a bucket")
+                    root, _ = BUCKET_HEADER.unpack_from(value)
+                    if root != INLINE_ROOT and len(value) != BUCKET_HEADER.size:
+                        raise CorruptFile(f"bucket {name!r} has a root page and {len(value)} bytes of value")
+                    start = position + LEAF_ELEMENT.unpack_from(self._data, position)[1] + len(name)
+                    inline = (start + BUCKET_HEADER.size, start + len(value))
+                    roots[name] = inline if root == INLINE_ROOT else (root, 0)
+                    previous = name
+                    position += ELEMENT_BYTES
             self._roots = roots
         return self._roots
 
-    def _walk_bucket(self, root: tuple[int, int], visited: _VisitedPages) -> Iterator[tuple[bytes, bytes]]:
+    def _root_node(self, root: tuple[int, int], visited: _VisitedPages) -> _Node:
         start, end = root
-        data = self._data
-        node = self._inline_node(start, end) if end else self._node(start, visited)
-        for flags, key, value_start, value_end in self._walk_elements(node, visited):
-            if flags:
-                raise CorruptFile(f"key {key[:40]!r} is a bucket inside a bucket")
-            yield key, data[value_start:value_end]
+        return self._inline_node(start, end) if end else self._node(start, visited)
 
-    def _walk_elements(self, root: _Node, visited: _VisitedPages) -> Iterator[tuple[int, bytes, int, int]]:
-        """Yield flags, key, start and end of the value of all leaf elements below a node, in key order."""
-        data = self._data
-        pending = [root]
+    def _walk_rows(self, root: _Node, visited: _VisitedPages) -> Iterator[list[Row]]:
+        """Yield the rows of each leaf below a node."""
         previous = b""
+        for leaf in self._walk_leaves(root, visited):
+            rows = self._read_leaf(leaf, previous, 0)
+            if rows:
+                previous = rows[-1][0]
+                yield rows
+
+    def _walk_leaves(self, root: _Node, visited: _VisitedPages) -> Iterator[_Node]:
+        """Yield the leaves below a node, in key order."""
+        pending = [root]
         while pending:
             node = pending.pop()
             if node.flags == BRANCH:
                 pending += self._children(node, visited)
-                continue
-            low, high = node.low, node.high
-            position = node.offset + HEADER_BYTES
-            table = data[position : position + node.elements * ELEMENT_BYTES]
-            free_from = position + len(table)
-            for flags, distance, key_bytes, value_bytes in LEAF_ELEMENT.iter_unpack(table):
-                start = position + distance
-                middle = start + key_bytes
-                end = middle + value_bytes
-                if start < free_from or end > node.end or key_bytes > KEY_BYTES_MAX:
-                    raise CorruptFile(f"element at byte {position} overlaps another one or exceeds its page")
-                key = data[start:middle]
-                if not previous < key or key < low:
-                    raise CorruptFile(f"element at byte {position} violates the order of keys")
-                yield flags, key, middle, end
-                free_from = end
-                previous = key
-                position += ELEMENT_BYTES
-            if high is not None and previous >= high:
-                raise CorruptFile(f"key {previous[:40]!r} is outside the range of its branch")
+            else:
+                yield node
+
+    def _read_leaf(self, leaf: _Node, previous: bytes, expected_flags: int) -> list[Row]:
+        """Return the rows of a leaf. Their keys have to be after `previous`."""
+        page = self._data[leaf.offset : leaf.end]
+        rows: list[Row] = []
+        position = HEADER_BYTES
+        free_from = position + leaf.elements * ELEMENT_BYTES
+        elements: Iterator[tuple[int, int, int, int]] = LEAF_ELEMENT.iter_unpack(page[position:free_from])
+        for flags, distance, key_bytes, value_bytes in elements:
+            start = position + distance
+            middle = start + key_bytes
+            end = middle + value_bytes
+            if start < free_from or end > len(page) or key_bytes > KEY_BYTES_MAX:
+                raise CorruptFile(
+                    f"element at byte {leaf.offset + position} overlaps another one or exceeds its page"
+                )
+            key = page[start:middle]
+            if key <= previous or (not rows and key < leaf.low):
+                raise CorruptFile(f"element at byte {leaf.offset + position} violates the order of keys")
+            if flags != expected_flags:
+                if expected_flags:
+                    raise CorruptFile(f"{key!r} in the root is not a bucket")
+                raise CorruptFile(f"key {key[:40]!r} is a bucket inside a bucket")
+            rows.append((key, page[middle:end]))
+            free_from = end
+            previous = key
+            position += ELEMENT_BYTES
+        if leaf.high is not None and previous >= leaf.high:
+            raise CorruptFile(f"key {previous[:40]!r} is outside the range of its branch")
+        return rows
 
     def _children(self, branch: _Node, visited: _VisitedPages) -> list[_Node]:
         """Return the children of a branch in reverse order."""
@@ -271,9 +312,10 @@ class _VisitedPages:
             raise CorruptFile(
                 f"page {page_id} has {count} pages but the file ends at page {len(self._visited)}"
             )
-        if any(self._visited[page_id : page_id + count]):
-            raise CorruptFile(f"page {page_id} is referred to twice")
-        self._visited[page_id : page_id + count] = b"\1" * count
+        for page in range(page_id, page_id + count):
+            if self._visited[page]:
+                raise CorruptFile(f"page {page_id} is referred to twice")
+            self._visited[page] = 1
 
     def first_unvisited(self) -> int | None:
         page_id = self._visited.find(0, META_PAGES)

@@ -32,6 +32,11 @@ _PREFIX: Final = b"\x00"
 _COUNT_BYTES: Final = 8
 
 
+def count_row(start: bytes, keys: int) -> tuple[bytes, bytes]:
+    """Return the row of a segment in COUNTS."""
+    return _PREFIX + start, keys.to_bytes(_COUNT_BYTES, "big")
+
+
 class _Search:
     """The progress of a split: its segment has `keys` live keys before `position`."""
 
@@ -118,8 +123,8 @@ class KeyCounts:
         return self._starts[segment + 1] if segment + 1 < self.segments else None
 
     def _store(self, segment: int) -> None:
-        count = self._counts[segment].to_bytes(_COUNT_BYTES, "big")
-        self._backend.put(_COUNTS, _PREFIX + self._starts[segment], count)
+        row, count = count_row(self._starts[segment], self._counts[segment])
+        self._backend.put(_COUNTS, row, count)
 
     def _correct_search(self, segment: int, key: bytes, change: int) -> None:
         search = self._searches.get(self._starts[segment])

@@ -1,73 +1,129 @@
 """Imports the records of another member's KEY bucket into an empty backend.
 
-A snapshot has only etcd's buckets. The index, the links and the keys by lease are built here in the same way
-as by the transactions of this member, so the result equals a store that has applied everything itself.
+A snapshot has only etcd's buckets. The derived ones are built here, with the rows that this member's
+transactions would have written. Every bucket is written once, in order, so its pages are full:
 
-Records come in ascending order of revision. Nobody reads the backend yet. It is flushed from time to time, so
-memory does not grow with the store.
+1. The records are appended to KEY, and their index entries are sorted by key.
+2. The entries of a key are then neighbours. Its newest one is appended to INDEX and counted, and the others
+   become links.
+3. The links and the keys by lease are sorted, and appended too.
+
+Memory does not grow with the store, because sorting uses temporary files beside the database.
 """
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Container, Iterable
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.backend import Bucket
+from etcdpy.backend import Backend, Bucket
+from etcdpy.backend.row_sorter import RUN_ROWS, RUNS_MAX, RowSorter
 from etcdpy.mvcc.errors import CorruptStore
-from etcdpy.mvcc.key_counts import KeyCounts
+from etcdpy.mvcc.key_counts import SEGMENT_KEYS_MAX, count_row
 from etcdpy.mvcc.key_index import (
+    LEASED_BYTES,
     TOMBSTONE_BYTES,
+    Row,
+    attachment_bounds,
     decode_live_entry,
-    depth_of,
     encode_entry,
-    link,
-    move_attachment,
 )
-from etcdpy.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, is_tombstone
+from etcdpy.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK
 from etcdpy.proto.kv_pb2 import KeyValue
 
-if TYPE_CHECKING:
-    from collections.abc import Container, Iterable
+# The records of one LMDB transaction, which keeps its pages in memory.
+BATCH_ROWS: Final = 4096
+BATCH_BYTES: Final = 1 << 20
 
-    from etcdpy.backend import Backend
+# Tags of the fields of a KeyValue.
+_KEY: Final = 0x0A
+_CREATE_REVISION: Final = 0x10
+_MOD_REVISION: Final = 0x18
+_VERSION: Final = 0x20
+_VALUE: Final = 0x2A
+_NUMBER_BYTES_MAX: Final = 8  # of a varint that is certainly a positive int64
 
-_KEY: Final = Bucket.KEY.value
-_INDEX: Final = Bucket.INDEX.value
 
-# Enough to write sorted runs, few enough to keep in memory.
-RECORDS_PER_FLUSH: Final = 50_000
+class ImportProgress:
+    """How far an import is, for another thread to read. Each record is copied, and later indexed."""
+
+    def __init__(self) -> None:
+        self.copied = 0
+        self.indexed = 0
 
 
 def import_records(
-    backend: "Backend", records: "Iterable[tuple[bytes, bytes]]", leases: "Container[int]"
+    backend: Backend,
+    records: Iterable[Row],
+    leases: Container[int],
+    progress: ImportProgress | None = None,
+    *,
+    run_rows: int = RUN_ROWS,
+    runs_max: int = RUNS_MAX,
+    segment_keys_max: int = SEGMENT_KEYS_MAX,
 ) -> int:
     """Write all records and the buckets derived from them; return the number of records.
 
     Args:
-        backend: has no committer thread, and nothing else writes to it.
-        records: (revision, stored KeyValue) pairs of a KEY bucket.
+        backend: has no records and no committer thread, and nothing else uses it.
+        records: (revision, stored KeyValue) pairs of a KEY bucket, in ascending order.
         leases: ids of the existing leases. A key whose lease is missing is not attached to it.
 
     Raises:
         CorruptStore: a record is malformed.
+        BackendError, OSError: the database or a temporary file cannot be written.
     """
-    count = 0
+    progress = progress or ImportProgress()
+    backend.flush_sync()
+    directory = backend.path.parent
+    with (
+        RowSorter(directory, run_rows, runs_max) as entries,
+        RowSorter(directory, run_rows, runs_max) as links,
+        RowSorter(directory, run_rows, runs_max) as attachments,
+    ):
+        _copy_records(backend, records, entries, progress)
+        index = _IndexBuilder(backend, links, attachments, leases, segment_keys_max // 2)
+        for rows in entries.pieces():
+            index.add(rows)
+            progress.indexed += len(rows)
+        index.finish()
+        entries.close()
+        for rows in links.pieces():
+            backend.append(Bucket.LINKS, rows)
+        links.close()
+        for rows in attachments.pieces():
+            backend.append(Bucket.ATTACHMENTS, rows)
+    return progress.copied
+
+
+def _copy_records(
+    backend: Backend, records: Iterable[Row], entries: RowSorter, progress: ImportProgress
+) -> None:
+    batch: list[Row] = []
+    size_bytes = 0
+    previous = b""
     for revision, data in records:
-        _import_record(backend, revision, data, leases)
-        count += 1
-        if count % RECORDS_PER_FLUSH == 0:
-            backend.flush_sync()
-    backend.flush_sync()
-    KeyCounts(backend)  # Counts the keys, so that a large store opens without delay.
-    backend.flush_sync()
-    return count
+        if len(revision) not in (REVISION_BYTES, TOMBSTONE_BYTES):
+            raise CorruptStore(f"a record with a revision of {len(revision)} bytes")
+        plain = revision if len(revision) == REVISION_BYTES else revision[:REVISION_BYTES]
+        if plain <= previous:
+            raise CorruptStore(f"the record at revision {revision.hex()} follows that at {previous.hex()}")
+        previous = plain
+        # An empty record is that by which a restore raises the revision.
+        if data and not _add_usual_put(entries, revision, data):
+            _add_record(entries, revision, data)
+        batch.append((revision, data))
+        size_bytes += len(data)
+        if len(batch) == BATCH_ROWS or size_bytes >= BATCH_BYTES:
+            backend.append(Bucket.KEY, batch)
+            progress.copied += len(batch)
+            batch, size_bytes = [], 0
+    backend.append(Bucket.KEY, batch)
+    progress.copied += len(batch)
 
 
-def _import_record(backend: "Backend", revision: bytes, data: bytes, leases: "Container[int]") -> None:
-    if len(revision) not in (REVISION_BYTES, REVISION_BYTES + 1):
-        raise CorruptStore(f"a record with a revision of {len(revision)} bytes")
-    backend.put(_KEY, revision, data)
-    if not data:
-        return  # the record by which a restore raises the revision
+def _add_record(entries: RowSorter, revision: bytes, data: bytes) -> None:
+    """Add the key of a record with the entry that it would have as the first one of that key."""
     try:
         record = KeyValue.FromString(data)
     except DecodeError as error:
@@ -75,20 +131,130 @@ def _import_record(backend: "Backend", revision: bytes, data: bytes, leases: "Co
     key = record.key
     if not key:
         raise CorruptStore(f"the record at revision {revision.hex()} has no key")
-    before = backend.get(_INDEX, key)
-    lease_before, depth = 0, record.version
-    if before is not None:
-        depth = depth_of(backend, before) + 1
-        link(backend, revision[:REVISION_BYTES], before, depth)
-        if len(before) != TOMBSTONE_BYTES:
-            lease_before = decode_live_entry(before)[2]
-    if is_tombstone(revision):
-        lease, entry = 0, revision[:REVISION_BYTES] + TOMBSTONE_MARK
-    else:
-        lease = record.lease
-        entry = encode_entry(revision, record.create_revision, record.version, lease, depth)
-    backend.put(_INDEX, key, entry)
-    attached_before = lease_before if lease_before in leases else 0
-    attached = lease if lease in leases else 0
-    if attached != attached_before:
-        move_attachment(backend, key, attached_before, attached)
+    if len(revision) == TOMBSTONE_BYTES:
+        entries.add(key, revision[:REVISION_BYTES] + TOMBSTONE_MARK)
+        return
+    create_revision, version = record.create_revision, record.version
+    if create_revision < 0 or version < 0:
+        raise CorruptStore(f"the record at revision {revision.hex()} has a negative revision or version")
+    entries.add(key, encode_entry(revision, create_revision, version, record.lease, version))
+
+
+def _add_usual_put(entries: RowSorter, revision: bytes, data: bytes) -> bool:
+    """Fast path of `_add_record` for a put without a lease, encoded as etcd does. Return False for others."""
+    if len(revision) != REVISION_BYTES or data[0] != _KEY:
+        return False
+    key_bytes, key_start = _read_field(data, 0, _KEY)
+    create_revision, position = _read_field(data, key_start + key_bytes, _CREATE_REVISION)
+    _, position = _read_field(data, position, _MOD_REVISION)
+    version, position = _read_field(data, position, _VERSION)
+    if position < len(data):
+        value_bytes, position = _read_field(data, position, _VALUE)
+        position += value_bytes
+    if position != len(data) or not key_bytes:
+        return False
+    key = data[key_start : key_start + key_bytes]
+    entries.add(key, encode_entry(revision, create_revision, version, 0, version))
+    return True
+
+
+def _read_field(data: bytes, position: int, tag: int) -> tuple[int, int]:
+    """Return the number after a tag and its end, or a position beyond the data if there is no such field."""
+    size = len(data)
+    if position < size and data[position] == tag:
+        number = shift = 0
+        position += 1
+        while position < size and shift < 7 * _NUMBER_BYTES_MAX:
+            byte = data[position]
+            position += 1
+            number |= (byte & 0x7F) << shift
+            if byte < 0x80:
+                return number, position
+            shift += 7
+    return 0, size + 1
+
+
+class _IndexBuilder:
+    """Takes all entries by key and revision. Writes INDEX and COUNTS, and collects links and attachments."""
+
+    def __init__(
+        self,
+        backend: Backend,
+        links: RowSorter,
+        attachments: RowSorter,
+        leases: Container[int],
+        segment_keys: int,
+    ) -> None:
+        self._backend = backend
+        self._links = links
+        self._attachments = attachments
+        self._leases = leases
+        self._segment_keys = segment_keys
+        self._index: list[Row] = []
+        self._counts: list[Row] = []
+        self._segment_start = b""
+        self._live_keys = 0  # in the segment
+        # The current key and its newest entry so far.
+        self._key = b""
+        self._entry = b""
+        # Depths and revisions of the key to which later links may jump, and the newest. Empty for one entry.
+        self._targets: list[tuple[int, bytes]] = []
+
+    def add(self, rows: list[Row]) -> None:
+        for key, entry in rows:
+            if key == self._key:
+                self._replace_entry(entry)
+            else:
+                self._finish_key()
+                self._key, self._entry = key, entry
+        self._write()
+
+    def finish(self) -> None:
+        self._finish_key()
+        if self._live_keys:
+            self._counts.append(count_row(self._segment_start, self._live_keys))
+        self._write()
+
+    def _replace_entry(self, entry: bytes) -> None:
+        """Link the next entry of the current key to the one before it, as `key_index.link` does."""
+        row, targets = self._entry, self._targets
+        if not targets:
+            first_depth = 1 if len(row) == TOMBSTONE_BYTES else decode_live_entry(row)[3]
+            targets.append((first_depth, row[:REVISION_BYTES]))
+        depth = targets[-1][0] + 1
+        target = depth & (depth - 1)
+        while targets and targets[-1][0] > target:
+            targets.pop()
+        if not depth & 1 and target and targets and targets[-1][0] == target:
+            row += targets[-1][1]
+        revision = entry[:REVISION_BYTES]
+        targets.append((depth, revision))
+        self._links.add(revision, row)
+        if len(entry) != TOMBSTONE_BYTES:
+            create_revision, version, lease, _ = decode_live_entry(entry)
+            if version != depth:
+                entry = encode_entry(revision, create_revision, version, lease, depth)
+        self._entry = entry
+
+    def _finish_key(self) -> None:
+        key, entry = self._key, self._entry
+        if not key:
+            return
+        self._index.append((key, entry))
+        if self._targets:
+            self._targets = []
+        if len(entry) == TOMBSTONE_BYTES:
+            return
+        if self._live_keys >= self._segment_keys:
+            self._counts.append(count_row(self._segment_start, self._live_keys))
+            self._segment_start, self._live_keys = key, 0
+        self._live_keys += 1
+        if len(entry) >= LEASED_BYTES:
+            lease = decode_live_entry(entry)[2]
+            if lease in self._leases:
+                self._attachments.add(attachment_bounds(lease)[0] + key, b"")
+
+    def _write(self) -> None:
+        self._backend.append(Bucket.INDEX, self._index)
+        self._backend.append(Bucket.COUNTS, self._counts)
+        self._index, self._counts = [], []

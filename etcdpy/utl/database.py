@@ -147,18 +147,9 @@ def write_database(
             backend.put(Bucket.V2, key, value)
         backend.put(Bucket.META, CONF_STATE, encode_conf_state(membership.conf_state()))
         backend.flush_sync()
-        records = _RecordsWithBump(read_bucket(reader, Bucket.KEY), bump)
-        import_records(backend, records, leases)
+        import_records(backend, read_bucket(reader, Bucket.KEY), leases)
         if bump:
-            latest = records.latest
-            log_info(
-                "bumping latest revision",
-                latest_revision=latest - bump,
-                bump_amount=bump,
-                new_latest_revision=latest,
-            )
-            log_info("marking revision compacted", revision=latest)
-            backend.put(Bucket.META, SCHEDULED, encode_revision(latest))
+            _bump_revision(backend, bump)
         backend.set_consistent(position.index, position.term)
         backend.flush_sync()
         backend.sync()
@@ -202,24 +193,14 @@ def _copy_buckets(backend: Backend, reader: bolt.BoltFile) -> set[int]:
     return leases
 
 
-class _RecordsWithBump:
-    """The records of the bucket `key`, and an empty record that increases the latest revision by `bump`.
-
-    If `bump` is 0, there is no such record. `latest` is the resulting revision; it is known after the
-    iteration.
-    """
-
-    def __init__(self, stored: Iterator[tuple[bytes, bytes]], bump: int) -> None:
-        self.latest = 0
-        self._stored = stored
-        self._bump = bump
-
-    def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
-        revision = b""
-        for revision, data in self._stored:
-            yield revision, data
-        self.latest = main_of(revision) + self._bump
-        if self._bump:
-            if self.latest > REVISION_MAX:
-                raise CommandError(f"revision {self.latest - self._bump} cannot be increased by {self._bump}")
-            yield encode_revision(self.latest), b""
+def _bump_revision(backend: Backend, bump: int) -> None:
+    """Increase the latest revision with an empty record, and schedule a compaction there."""
+    last = backend.last(Bucket.KEY)
+    before = 0 if last is None else main_of(last[0])
+    latest = before + bump
+    if latest > REVISION_MAX:
+        raise CommandError(f"revision {before} cannot be increased by {bump}")
+    log_info("bumping latest revision", latest_revision=before, bump_amount=bump, new_latest_revision=latest)
+    backend.put(Bucket.KEY, encode_revision(latest), b"")
+    log_info("marking revision compacted", revision=latest)
+    backend.put(Bucket.META, SCHEDULED, encode_revision(latest))

@@ -152,7 +152,7 @@ def _restore(settings: RestoreOptions, staging: Layout) -> None:
         len(members), BOOTSTRAP_TERM, ConfState(voters=sorted(members)), dump_store(ClusterState(members))
     )
     with open_bbolt(settings.file) as reader:
-        reader.check()
+        reader.check_pages()
         position = Position(head.index, head.term)
         write_database(reader, staging.backend, position, ClusterState(members), bump=settings.bump)
     log = create_log(staging, Identity(cluster.local.id, cluster.id))
