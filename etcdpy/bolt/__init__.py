@@ -12,13 +12,22 @@ from etcdpy.bolt.snapshot_file import (
     summarize,
     write_snapshot,
 )
-from etcdpy.bolt.writer import Buckets, DatabaseLayout, Source, measure, stream_pages, write_file
+from etcdpy.bolt.writer import (
+    Buckets,
+    DatabaseBuilder,
+    DatabaseLayout,
+    Source,
+    measure,
+    stream_pages,
+    write_file,
+)
 
 __all__ = [
     "BoltFile",
     "is_database",
     "Buckets",
     "Source",
+    "DatabaseBuilder",
     "DatabaseLayout",
     "measure",
     "stream_pages",

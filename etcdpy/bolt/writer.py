@@ -1,8 +1,8 @@
 """Writes bbolt files that etcd can open, as one stream of pages.
 
-The records are sorted, so each tree is built from its leaves to its root. A full page is written at once;
-only its first key and its page id are kept, for the branch above. Memory use is one unfinished page for each
-level of the tree, independent of the size of the data.
+The records are sorted, so each tree is built from its leaves to its root. They arrive in lists, whose full
+pages are encoded together; only the first key and the id of each page are kept, for the branch above. Memory
+use is one list, and one unfinished page for each level of the tree, independent of the size of the data.
 
 The meta pages are at the beginning of the file, but their content is known only at the end. `write_file`
 seeks back and writes them last. A stream cannot seek, so `measure` first builds the layout without encoding
@@ -15,12 +15,16 @@ them. No freelist is stored. As with etcd's own files, the reader then searches 
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import accumulate, chain
+from operator import add, lt, sub
 from struct import pack
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.bolt.page import (
     BRANCH,
+    BRANCH_ELEMENT,
     BUCKET_FLAG,
     BUCKET_HEADER,
     ELEMENT_BYTES,
@@ -41,16 +45,21 @@ from etcdpy.bolt.page import (
 if TYPE_CHECKING:
     from typing import BinaryIO
 
-__all__ = ["Buckets", "DatabaseLayout", "Source", "measure", "stream_pages", "write_file"]
+__all__ = ["Buckets", "DatabaseBuilder", "DatabaseLayout", "Source", "measure", "stream_pages", "write_file"]
 
+Row = tuple[bytes, bytes]
 # Returns the sorted keys and values of a bucket. It may be called more than once.
-Source = Callable[[], Iterable[tuple[bytes, bytes]]]
+Source = Callable[[], Iterable[Row]]
 Buckets = Mapping[bytes, Source]
 
 _TRANSACTION_ID: Final = 2  # the newer meta page is page 0, as in copies written by bbolt
 _PAGE_BYTES_MAX: Final = 1 << 16  # keeps the number of elements in a page far below the limit of 16 bits
 # A full branch is written without its newest child, which starts the next branch. Both need two children.
 _SPLIT_CHILDREN_MIN: Final = 3
+# As in bbolt. Two large values waste less of their last page than each of them alone.
+_LEAF_ROWS_MIN: Final = 2
+# The records of a `Source` are encoded in lists of about this size.
+_LIST_BYTES: Final = 1 << 16
 
 
 class DatabaseLayout(NamedTuple):
@@ -64,15 +73,20 @@ class DatabaseLayout(NamedTuple):
     def size_bytes(self) -> int:
         return self.high_water * self.page_bytes
 
+    def encode(self) -> bytes:
+        """Return the meta pages, with which the file begins."""
+        newer = Meta(self.page_bytes, self.root, NO_FREELIST, self.high_water, _TRANSACTION_ID)
+        return encode_meta(0, newer) + encode_meta(1, newer._replace(transaction_id=_TRANSACTION_ID - 1))
+
 
 def write_file(file: BinaryIO, buckets: Buckets, *, page_bytes: int = PAGE_BYTES) -> DatabaseLayout:
     """Write a database to an empty, seekable file."""
-    writer = _PageWriter(page_bytes, encode=True)
+    builder = DatabaseBuilder(page_bytes)
     file.seek(META_PAGES * page_bytes)
-    file.writelines(writer.build(buckets))
+    file.writelines(_build(builder, buckets))
     file.seek(0)
-    file.write(_encode_metas(writer.layout))
-    return writer.layout
+    file.write(builder.layout.encode())
+    return builder.layout
 
 
 def measure(buckets: Buckets, *, page_bytes: int = PAGE_BYTES) -> DatabaseLayout:
@@ -80,10 +94,10 @@ def measure(buckets: Buckets, *, page_bytes: int = PAGE_BYTES) -> DatabaseLayout
 
     Reads all records but encodes no pages.
     """
-    writer = _PageWriter(page_bytes, encode=False)
-    for _ in writer.build(buckets):
+    builder = DatabaseBuilder(page_bytes, encode=False)
+    for _ in _build(builder, buckets):
         pass
-    return writer.layout
+    return builder.layout
 
 
 def stream_pages(buckets: Buckets, layout: DatabaseLayout) -> Iterator[bytes]:
@@ -91,122 +105,157 @@ def stream_pages(buckets: Buckets, layout: DatabaseLayout) -> Iterator[bytes]:
 
     `layout` is the result of `measure` for the same records.
     """
-    yield _encode_metas(layout)
-    writer = _PageWriter(layout.page_bytes, encode=True)
-    yield from writer.build(buckets)
-    assert writer.layout == layout, f"measured {layout}, but wrote {writer.layout}"
+    yield layout.encode()
+    builder = DatabaseBuilder(layout.page_bytes)
+    yield from _build(builder, buckets)
+    assert builder.layout == layout, f"measured {layout}, but wrote {builder.layout}"
 
 
-def _encode_metas(layout: DatabaseLayout) -> bytes:
-    newer = Meta(layout.page_bytes, layout.root, NO_FREELIST, layout.high_water, _TRANSACTION_ID)
-    return encode_meta(0, newer) + encode_meta(1, newer._replace(transaction_id=_TRANSACTION_ID - 1))
+def _build(builder: DatabaseBuilder, buckets: Buckets) -> Iterator[bytes]:
+    for name in sorted(buckets):
+        rows: list[Row] = []
+        size = 0
+        for row in buckets[name]():
+            rows.append(row)
+            size += ELEMENT_BYTES + len(row[1])
+            if size >= _LIST_BYTES:
+                yield builder.add(rows)
+                rows, size = [], 0
+        yield builder.add(rows) + builder.end_bucket(name)
+    yield builder.finish()
 
 
-class _PageWriter:
-    """Reads the records, assigns page ids and, if `encode` is set, produces the bytes of the pages."""
+class DatabaseBuilder:
+    """Builds a database in steps: one bucket after the other, in any order.
 
-    def __init__(self, page_bytes: int, *, encode: bool) -> None:
+    Each step returns the pages that it has completed, which follow the meta pages in that order. The result
+    does not depend on how the records are divided into lists. Without `encode`, pages are only counted.
+    """
+
+    def __init__(self, page_bytes: int = PAGE_BYTES, *, encode: bool = True) -> None:
         assert PAGE_BYTES_MIN <= page_bytes <= _PAGE_BYTES_MAX, f"invalid page size {page_bytes}"
         assert page_bytes & (page_bytes - 1) == 0, f"invalid page size {page_bytes}"
-        self.page_bytes = page_bytes
-        self.ready: list[bytes] = []
-        self._encode = encode
-        self._next_page = META_PAGES
+        self._pages = _Pages(page_bytes, encode)
+        self._tree = _Tree(self._pages, 0)
+        self._buckets: list[Row] = []
         self._root = 0
 
     @property
     def layout(self) -> DatabaseLayout:
         assert self._root, "the build is not finished"
-        return DatabaseLayout(self._root, self._next_page, self.page_bytes)
+        return DatabaseLayout(self._root, self._pages.next_id, self._pages.page_bytes)
 
-    def build(self, buckets: Buckets) -> Iterator[bytes]:
-        ready = self.ready
-        root = _Tree(self, BUCKET_FLAG)
-        for name in sorted(buckets):
-            tree = _Tree(self, 0)
-            for key, value in buckets[name]():
-                tree.add(key, value)
-                if ready:
-                    yield from ready
-                    ready.clear()
-            root.add(name, tree.finish_bucket())
-            yield from ready
-            ready.clear()
+    def add(self, rows: list[Row]) -> bytes:
+        """Add records to the current bucket. The keys have to be in ascending order."""
+        self._tree.add(rows)
+        return self._pages.take()
+
+    def end_bucket(self, name: bytes) -> bytes:
+        """End the current bucket, which gets this name, and begin the next one."""
+        self._buckets.append((name, self._tree.finish_bucket()))
+        self._tree = _Tree(self._pages, 0)
+        return self._pages.take()
+
+    def fork(self, *, encode: bool) -> DatabaseBuilder:
+        """Return a builder that continues after the buckets so far. Call it between two buckets."""
+        other = DatabaseBuilder(self._pages.page_bytes, encode=encode)
+        other._pages.next_id = self._pages.next_id
+        other._buckets = list(self._buckets)
+        return other
+
+    def finish(self) -> bytes:
+        """End the database after its last bucket."""
+        root = _Tree(self._pages, BUCKET_FLAG)
+        root.add(sorted(self._buckets))
         self._root = root.finish()
-        yield from ready
-        ready.clear()
+        return self._pages.take()
 
-    def write_leaf(self, flags: int, keys: list[bytes], values: list[bytes], content_bytes: int) -> int:
-        page_id, overflow = self._allocate(content_bytes)
-        if self._encode:
-            self._append(_encode_leaf(page_id, overflow, flags, keys, values), overflow)
+
+class _Pages:
+    """Assigns page ids, and collects the encoded pages in their order."""
+
+    def __init__(self, page_bytes: int, encode: bool) -> None:
+        self.page_bytes = page_bytes
+        self.encode = encode
+        self.next_id = META_PAGES
+        self._parts: list[bytes] = []
+
+    def take(self) -> bytes:
+        parts, self._parts = self._parts, []
+        return b"".join(parts)
+
+    def write(self, flags: int, count: int, content_bytes: int, content: list[bytes]) -> int:
+        """Add a page with `count` elements and the overflow pages that it needs. Return its id."""
+        page_id = self.next_id
+        overflow, last = divmod(HEADER_BYTES + content_bytes - 1, self.page_bytes)
+        self.next_id = page_id + overflow + 1
+        if self.encode:
+            parts = self._parts
+            parts.append(HEADER.pack(page_id, flags, count, overflow))
+            parts += content
+            parts.append(bytes(self.page_bytes - 1 - last))
         return page_id
-
-    def write_branch(self, children: list[tuple[bytes, int]], content_bytes: int) -> int:
-        page_id, overflow = self._allocate(content_bytes)
-        if self._encode:
-            self._append(_encode_branch(page_id, overflow, children), overflow)
-        return page_id
-
-    def _allocate(self, content_bytes: int) -> tuple[int, int]:
-        page_id = self._next_page
-        overflow = (HEADER_BYTES + content_bytes - 1) // self.page_bytes
-        self._next_page += overflow + 1
-        return page_id, overflow
-
-    def _append(self, image: bytes, overflow: int) -> None:
-        full_bytes = (overflow + 1) * self.page_bytes
-        assert len(image) <= full_bytes, f"{len(image)} bytes for {overflow + 1} pages"
-        self.ready.append(image.ljust(full_bytes, b"\0"))
 
 
 class _Tree:
     """A tree under construction: the unfinished leaf and one unfinished branch for each level above it."""
 
-    def __init__(self, pages: _PageWriter, flags: int) -> None:
+    def __init__(self, pages: _Pages, flags: int) -> None:
         self._pages = pages
         self._flags = flags
         self._fill_bytes = pages.page_bytes * 9 // 10 - HEADER_BYTES
-        self._keys: list[bytes] = []
-        self._values: list[bytes] = []
-        self._leaf_bytes = 0
-        self._previous = b""
+        self._leaf: list[Row] = []
         self._levels: list[_Level] = []
 
-    def add(self, key: bytes, value: bytes) -> None:
-        """Add a record. The keys have to be in ascending order."""
-        assert self._previous < key, f"key {key!r} after {self._previous!r}"
-        assert len(key) <= KEY_BYTES_MAX, f"a key of {len(key)} bytes"
-        assert len(value) <= VALUE_BYTES_MAX, f"a value of {len(value)} bytes"
-        needed = ELEMENT_BYTES + len(key) + len(value)
-        if self._leaf_bytes + needed > self._fill_bytes and self._keys:
-            self._finish_leaf()
-        self._keys.append(key)
-        self._values.append(value)
-        self._leaf_bytes += needed
-        self._previous = key
+    def add(self, rows: list[Row]) -> None:
+        """Add records, and write all leaves but the last one."""
+        rows = self._leaf + rows
+        offsets = _offsets(rows)
+        cuts = [0]
+        while True:
+            start = cuts[-1]
+            end = bisect_right(offsets, offsets[start] + self._fill_bytes, start) - 1
+            if end < start + _LEAF_ROWS_MIN:
+                end = start + _LEAF_ROWS_MIN
+            if end >= len(rows):
+                break
+            cuts.append(end)
+        self._leaf = rows[start:]
+        if start:
+            self._write_leaves(rows, offsets, cuts)
 
     def finish_bucket(self) -> bytes:
         """Finish the tree. Return its value in the root bucket: the root page id, or the inline bucket."""
-        if not self._levels and HEADER_BYTES + self._leaf_bytes <= self._pages.page_bytes // 4:
-            return BUCKET_HEADER.pack(INLINE_ROOT, 0) + _encode_leaf(
-                0, 0, self._flags, self._keys, self._values
-            )
-        return BUCKET_HEADER.pack(self.finish(), 0)
+        rows, offsets = self._leaf, _offsets(self._leaf)
+        if self._levels or HEADER_BYTES + offsets[-1] > self._pages.page_bytes // 4:
+            return BUCKET_HEADER.pack(self.finish(), 0)
+        table, parts = _encode_elements(self._flags, rows, offsets, [0, len(rows)])
+        return b"".join(
+            [BUCKET_HEADER.pack(INLINE_ROOT, 0), HEADER.pack(0, LEAF, len(rows), 0), table, *parts]
+        )
 
     def finish(self) -> int:
         """Write the unfinished pages and return the page id of the root."""
-        self._finish_leaf()
+        self._write_leaves(self._leaf, _offsets(self._leaf), [0, len(self._leaf)])
         height = 0
         while height < len(self._levels) - 1 or len(self._levels[height].children) > 1:
             self._finish_branch(height)
             height += 1
         return self._levels[height].children[0][1]
 
-    def _finish_leaf(self) -> None:
-        page_id = self._pages.write_leaf(self._flags, self._keys, self._values, self._leaf_bytes)
-        self._add_child(0, self._keys[0] if self._keys else b"", page_id)
-        self._keys, self._values, self._leaf_bytes = [], [], 0
+    def _write_leaves(self, rows: list[Row], offsets: list[int], cuts: list[int]) -> None:
+        """Write a leaf for the rows between each two cuts."""
+        pages = self._pages
+        table, parts = _encode_elements(self._flags, rows, offsets, cuts) if pages.encode else (b"", [])
+        start = 0
+        for end in cuts[1:]:
+            content = parts and [
+                table[start * ELEMENT_BYTES : end * ELEMENT_BYTES],
+                *parts[2 * start : 2 * end],
+            ]
+            page_id = pages.write(LEAF, end - start, offsets[end] - offsets[start], content)
+            self._add_child(0, rows[start][0] if rows else b"", page_id)
+            start = end
 
     def _add_child(self, height: int, key: bytes, page_id: int) -> None:
         if height == len(self._levels):
@@ -221,7 +270,8 @@ class _Tree:
 
     def _finish_branch(self, height: int) -> None:
         level = self._levels[height]
-        page_id = self._pages.write_branch(level.children, level.content_bytes)
+        content = _encode_branch(level.children) if self._pages.encode else []
+        page_id = self._pages.write(BRANCH, len(level.children), level.content_bytes, content)
         first_key = level.children[0][0]
         level.clear()
         self._add_child(height + 1, first_key, page_id)
@@ -248,24 +298,43 @@ class _Level:
         self.content_bytes = 0
 
 
-def _encode_leaf(page_id: int, overflow: int, flags: int, keys: list[bytes], values: list[bytes]) -> bytes:
-    table: list[int] = []
-    parts = [HEADER.pack(page_id, LEAF, len(keys), overflow), b""]
-    distance = len(keys) * ELEMENT_BYTES
-    for key, value in zip(keys, values, strict=True):
-        key_bytes, value_bytes = len(key), len(value)
-        table += (flags, distance, key_bytes, value_bytes)
-        distance += key_bytes + value_bytes - ELEMENT_BYTES
-        parts += (key, value)
-    parts[1] = pack(f"<{len(table)}I", *table)
-    return b"".join(parts)
+def _offsets(rows: list[Row]) -> list[int]:
+    """Return the bytes that the first 0, 1, 2, ... rows take in leaves."""
+    return list(accumulate([ELEMENT_BYTES + len(key) + len(value) for key, value in rows], initial=0))
 
 
-def _encode_branch(page_id: int, overflow: int, children: list[tuple[bytes, int]]) -> bytes:
-    parts = [HEADER.pack(page_id, BRANCH, len(children), overflow)]
+def _encode_elements(
+    flags: int, rows: list[Row], offsets: list[int], cuts: list[int]
+) -> tuple[bytes, list[bytes]]:
+    """Return the elements of the rows up to the last cut, and the keys and values in turns.
+
+    The work for each row is done by built-in functions, which is several times faster than a loop.
+    """
+    parts = list(chain.from_iterable(rows))
+    keys, count = parts[::2], cuts[-1]
+    assert all(map(lt, [b"", *keys], keys)), f"a key after {keys[0]!r} is empty or out of order"
+    sizes = list(map(len, parts[: 2 * count]))
+    assert max(sizes[::2], default=0) <= KEY_BYTES_MAX, f"a key of {max(sizes[::2])} bytes"
+    assert offsets[count] <= VALUE_BYTES_MAX, f"{offsets[count]} bytes at once"
+    # In the leaf [start, end), end - i elements and i - start records lie between element i and its key.
+    # The shift is the part of that distance which does not depend on i.
+    shifts: list[int] = []
+    start = 0
+    for end in cuts[1:]:
+        shifts += [(start + end) * ELEMENT_BYTES - offsets[start]] * (end - start)
+        start = end
+    table = [flags] * (4 * count)
+    step = 2 * ELEMENT_BYTES
+    table[1::4] = map(add, shifts, map(sub, offsets, range(0, count * step, step)))
+    table[2::4] = sizes[::2]
+    table[3::4] = sizes[1::2]
+    return pack(f"<{len(table)}I", *table), parts
+
+
+def _encode_branch(children: list[tuple[bytes, int]]) -> list[bytes]:
+    parts = []
     distance = len(children) * ELEMENT_BYTES
     for key, child in children:
-        parts.append(pack("<IIQ", distance, len(key), child))
+        parts.append(BRANCH_ELEMENT.pack(distance, len(key), child))
         distance += len(key) - ELEMENT_BYTES
-    parts += [key for key, _ in children]
-    return b"".join(parts)
+    return parts + [key for key, _ in children]

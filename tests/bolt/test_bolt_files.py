@@ -14,6 +14,7 @@ from etcdpy.bolt import (
     BoltFile,
     Buckets,
     CorruptFile,
+    DatabaseBuilder,
     NoSuchBucket,
     Source,
     append_digest,
@@ -128,8 +129,25 @@ def test_empty_database_and_empty_buckets_are_read_back() -> None:
     assert read_database(database_with({b"a": {}, b"b": {}})) == {b"a": {}, b"b": {}}
 
 
-def test_writer_buffers_at_most_one_page() -> None:
-    """Full pages are written at once, independent of the amount of data."""
+@property_settings
+@given(st.lists(st.integers(0, 1500), max_size=60), st.integers(1, 9))
+def test_pages_do_not_depend_on_the_lists_in_which_records_arrive(sizes: list[int], count: int) -> None:
+    rows = [(b"%03d" % number, bytes([number]) * size) for number, size in enumerate(sizes)]
+    first = DatabaseBuilder(1024)
+    pages = [first.add([(b"k", bytes(900))]), first.end_bucket(b"a")]
+    builder = first.fork(encode=True)
+    pages += [builder.add(rows[start : start + count]) for start in range(0, len(rows), count)]
+    pages += [builder.end_bucket(b"key"), builder.finish()]
+    expected = database_with({b"a": {b"k": bytes(900)}, b"key": dict(rows)}, 1024)
+    assert builder.layout.encode() + b"".join(pages) == expected
+
+
+def test_two_large_values_share_a_leaf_as_in_bbolt() -> None:
+    assert len(database_with({b"key": make_records(100, 4100)})) == (2 + 150 + 2) * 4096
+
+
+def test_writer_buffers_little() -> None:
+    """Full pages are written soon, independent of the amount of data."""
     read_count = 0
 
     def counting() -> Iterator[tuple[bytes, bytes]]:
