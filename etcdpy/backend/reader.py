@@ -128,6 +128,22 @@ class Reader:
             values += [value for _, value in rows]
         return values, None
 
+    def sized_page(self, bucket: int, start: bytes, end: bytes, rows_max: int, bytes_max: int) -> list[Row]:
+        """Return the first rows of [start, end), up to the one with which the values reach `bytes_max`.
+
+        For buckets without long keys.
+        """
+        rows: list[Row] = []
+        with self._txn.cursor(self._dbs[bucket]) as cursor:
+            if cursor.set_range(start) if start else cursor.first():
+                for row in islice(cursor.iternext(), rows_max):
+                    rows.append(row)
+                    bytes_max -= len(row[1])
+                    if bytes_max <= 0:
+                        break
+        del rows[bisect_left(rows, end, key=_row_key) :]
+        return rows
+
     def items(self, bucket: int, start: bytes = b"", end: bytes | None = None) -> Iterator[Row]:
         for rows in self.pieces(bucket, start, end):
             yield from rows

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, BinaryIO, Protocol
 
 from etcdpy.server.peer_api import PeerApi
@@ -15,7 +16,11 @@ if TYPE_CHECKING:
     from etcdpy.raft.messages import Message, Snapshot
     from etcdpy.server.background.hashing import Hashing
     from etcdpy.server.member import Member
-    from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader, SnapshotWriter
+    from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader, SnapshotSender
+
+# So many bytes of a snapshot hold fewer records than one step of the scheduler may read.
+STEP_BYTES = 32 * 1024
 
 
 class Database(Protocol):
@@ -25,11 +30,11 @@ class Database(Protocol):
     def size_bytes(self) -> int:
         """Total size."""
 
-    def read(self, size: int, /) -> bytes:
-        """Return the next `size` bytes, fewer at the end."""
+    async def read(self, size: int, /) -> bytes:
+        """Return the next `size` bytes, fewer at the end. Raises OSError if the snapshot was aborted."""
 
     def close(self) -> None:
-        """Release the file."""
+        """Release the snapshot, before or after its end."""
 
 
 class LeaderHandlers(Protocol):
@@ -98,20 +103,50 @@ class LocalMember(LeaderHandlers, Protocol):
         """
 
 
+class _ScheduledReader:
+    """Implements `Database`. Reading encodes records, so it is done in the turns of the scheduler."""
+
+    def __init__(self, reader: SnapshotReader, scheduler: Scheduler) -> None:
+        self._reader = reader
+        self._scheduler = scheduler
+        self.size_bytes = reader.size_bytes
+        self.close = reader.close
+
+    async def read(self, size: int, /) -> bytes:
+        result: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        parts: list[bytes] = []
+
+        def step(missing: int) -> None:
+            if result.done():
+                return
+            try:
+                parts.append(self._reader.read(min(missing, STEP_BYTES)))
+            except Exception as error:  # noqa: BLE001  # raised again where the result is awaited
+                result.set_exception(error)
+                return
+            if parts[-1] and len(parts[-1]) < missing:
+                self._scheduler.add(partial(step, missing - len(parts[-1])))
+            else:
+                result.set_result(b"".join(parts))
+
+        self._scheduler.add(partial(step, size))
+        return await result
+
+
 class LocalMemberAdapter(PeerApi):
     """Implements `LocalMember`: adds the transfer of snapshots, which needs coroutines, to `PeerApi`."""
 
     def __init__(
-        self, member: Member, hashing: Hashing, maker: SnapshotWriter, received: ReceivedDatabases
+        self, member: Member, hashing: Hashing, sender: SnapshotSender, received: ReceivedDatabases
     ) -> None:
         super().__init__(member, hashing)
-        self._maker = maker
+        self._sender = sender
         self._received = received
         # Tasks that receive a snapshot, by sender.
         self._uploads: dict[int, asyncio.Task[object]] = {}
         self._converting = asyncio.Lock()
 
-    async def open_snapshot(self, message: Message) -> tuple[Message, SnapshotReader]:
+    async def open_snapshot(self, message: Message) -> tuple[Message, Database]:
         """Create a snapshot of the applied state for a follower that needs entries which were compacted."""
         self.member.outgoing_snapshots += 1
         made: asyncio.Future[SnapshotReader] = asyncio.get_running_loop().create_future()
@@ -125,9 +160,9 @@ class LocalMemberAdapter(PeerApi):
             else:
                 made.set_exception(OSError(str(error)))
 
-        self._maker.make(done, is_for_follower=True)
+        self._sender.open(done, is_for_follower=True)
         file = await made
-        return replace(message, snapshot=file.head), file
+        return replace(message, snapshot=file.head), _ScheduledReader(file, self.member.scheduler)
 
     async def receive_snapshot(self, message: Message, database: AsyncIterator[bytes]) -> None:
         """Store the received database in our format before raft processes the message."""

@@ -256,7 +256,7 @@ class RemoteMember:
 
         async def body() -> AsyncIterator[bytes]:
             yield head
-            while chunk := database.read(SNAPSHOT_CHUNK_BYTES):
+            while chunk := await database.read(SNAPSHOT_CHUNK_BYTES):
                 yield chunk
 
         headers = {**self._headers, "Content-Type": "application/octet-stream"}

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.membership_changes import Reconfiguration
     from etcdpy.server.proposals import Done, RequestIds
-    from etcdpy.server.snapshots import SnapshotReader, SnapshotWriter
+    from etcdpy.server.snapshots import SnapshotReader, SnapshotSender
     from etcdpy.server.state import State
 
     MemberChange = (
@@ -66,7 +66,7 @@ class MemberApi:
         member: Member,
         reconfiguration: Reconfiguration,
         forwarding: Forwarding,
-        snapshots: SnapshotWriter,
+        snapshots: SnapshotSender,
         hashing: Hashing,
         logins: Logins,
     ) -> None:
@@ -330,4 +330,4 @@ class MemberApi:
 
     def open_snapshot(self, done: Callable[[SnapshotReader | None, Exception | None], None]) -> None:
         """Create a snapshot of everything that has been applied."""
-        self._snapshots.make(done)
+        self._snapshots.open(done)

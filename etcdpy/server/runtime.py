@@ -27,7 +27,7 @@ from etcdpy.server.member_api import Forwarding, MemberApi
 from etcdpy.server.membership_changes import Reconfiguration
 from etcdpy.server.proposals import RequestIds
 from etcdpy.server.raft_loop import RaftLoop
-from etcdpy.server.snapshots import SnapshotWriter
+from etcdpy.server.snapshots import SnapshotSender
 from etcdpy.server.startup.bootstrap import bootstrap, build_state
 
 if TYPE_CHECKING:
@@ -90,7 +90,7 @@ class Runtime:
         platform.scheduler.guard = self._run_job
         self.member.install_snapshot = self._install_snapshot
         self.hashing = Hashing(self.member)
-        self.snapshots = SnapshotWriter(self.member, config.data_dir / "member" / "snap", platform.worker)
+        self.snapshots = SnapshotSender(self.member, platform.loop, platform.worker)
 
     def connect(self, disk: Disk, transport: Transport, connections: Connections, calls: PeerCalls) -> None:
         """Create the parts that need the other members or the disk of the log."""
@@ -161,7 +161,8 @@ class Runtime:
         """Replace the backend with the received database, and return the state on top of it."""
         member, databases = self.member, self._platform.databases
         old = member.state
-        self.snapshots.retire(old.backend)
+        self.snapshots.state_replaced()
+        old.backend.abandon()
         try:
             databases.install(snapshot.index)
             with explained(old.backend.path):

@@ -9,7 +9,6 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.rpc.services.paged_reads import RESPONSE_BYTES_MAX
-from etcdpy.server.snapshots import SNAPSHOT_FILES_MAX
 from tests.attacks.harness import run
 from tests.support.client import Client
 from tests.support.groups import sized
@@ -79,6 +78,6 @@ def test_unread_snapshots(under_attack: AttackedServer) -> None:
                         peer.send_request(SNAPSHOT)
                         await peer.writer.drain()
                     await wait_for_responses(peer, CALLS)
-                assert under_attack.unlinked_files <= SNAPSHOT_FILES_MAX + 1
+                assert under_attack.unlinked_files == 0
 
         run(attack)

@@ -38,7 +38,7 @@ class FakeDatabase:
     def __init__(self) -> None:
         self._data = b"page" * 10_000
 
-    def read(self, size: int, /) -> bytes:
+    async def read(self, size: int, /) -> bytes:
         data, self._data = self._data[:size], self._data[size:]
         return data
 

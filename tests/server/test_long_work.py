@@ -1,4 +1,4 @@
-"""Long work and work that many clients request at once: hashes, snapshots, slow reads."""
+"""Long work and work that many clients request at once: hashes, slow reads."""
 
 from __future__ import annotations
 
@@ -13,10 +13,7 @@ from etcdpy.client import AsyncClient
 from etcdpy.mvcc import Compacted, Store
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.compaction import COMPACTION_HOLD_S_MAX
-from etcdpy.server.errors import TooManyRequests
-from etcdpy.server.snapshots import SNAPSHOT_FILES_MAX, SnapshotExpired, SnapshotReader, SnapshotWriter
 from tests.support.waiting import wait_until
-from tests.support.worker import ImmediateWorker
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -47,14 +44,6 @@ def result_of(call: Callable[[Callable[[Any, Exception | None], None]], None]) -
     return future
 
 
-def open_snapshots(server: Server, count: int) -> list[asyncio.Future[SnapshotReader]]:
-    return [result_of(server.api.open_snapshot) for _ in range(count)]
-
-
-def written_snapshots(server: Server) -> int:
-    return server.member.state.backend.metrics.snapshots_s.count
-
-
 @with_member
 async def test_hashing_leaves_no_open_readers(server: Server, client: AsyncClient) -> None:
     gc.disable()
@@ -76,61 +65,6 @@ async def test_concurrent_hash_requests_have_the_same_result(server: Server, cli
     hashes = await asyncio.gather(*(result_of(lambda done: server.api.hash_kv(0, done)) for _ in range(500)))
     assert len(set(hashes)) == 1
     assert hashes[0].revision == server.member.state.store.revision
-
-
-@with_member
-async def test_a_thousand_snapshot_requests_write_at_most_two_files(
-    server: Server, client: AsyncClient
-) -> None:
-    await client.put("key", "value")
-    before = written_snapshots(server)
-    files = await asyncio.gather(*open_snapshots(server, 1000))
-    assert written_snapshots(server) - before <= 2
-    contents = {files[0].read(1 << 20), files[-1].read(1 << 20)}
-    for file in files:
-        assert file.read(1 << 20) in contents or file in (files[0], files[-1])
-        file.close()
-
-
-@with_member
-async def test_an_idle_snapshot_is_removed_for_a_new_one(server: Server, client: AsyncClient) -> None:
-    kept = []
-    for number in range(SNAPSHOT_FILES_MAX):
-        await client.put("key", str(number))
-        kept += await asyncio.gather(*open_snapshots(server, 1))
-    with pytest.raises(TooManyRequests):
-        await open_snapshots(server, 1)[0]
-    clock = server.member.clock
-    server.member.clock = lambda: clock() + 60
-    kept[0].read(10)
-    (fresh,) = await asyncio.gather(*open_snapshots(server, 1))
-    assert kept[0].read(10)
-    with pytest.raises(SnapshotExpired):
-        kept[1].read(10)
-    for file in (*kept, fresh):
-        file.close()
-
-
-@with_member
-async def test_snapshots_for_followers_are_not_limited_and_do_not_count_for_clients(
-    server: Server, client: AsyncClient
-) -> None:
-    maker = SnapshotWriter(server.member, server.config.data_dir, ImmediateWorker())
-
-    async def snapshot(*, is_for_follower: bool) -> SnapshotReader:
-        await client.put("key", "another state")
-        file = await result_of(lambda done: maker.make(done, is_for_follower=is_for_follower))
-        assert isinstance(file, SnapshotReader)
-        return file
-
-    files = [await snapshot(is_for_follower=False) for _ in range(SNAPSHOT_FILES_MAX)]
-    files += [await snapshot(is_for_follower=True) for _ in range(2 * SNAPSHOT_FILES_MAX)]
-    with pytest.raises(TooManyRequests):
-        await snapshot(is_for_follower=False)
-    for file in files:
-        assert len(file.read(file.size_bytes)) == file.size_bytes
-        file.close()
-    (await snapshot(is_for_follower=False)).close()
 
 
 @with_member

@@ -50,7 +50,7 @@ class SnapshotSource(Protocol):
         """Storage version."""
 
     def read(self, size: int, /) -> bytes:
-        """Return the next `size` bytes, or fewer at the end."""
+        """Return the next `size` bytes, or fewer at the end. Raises OSError if it was aborted."""
 
     def close(self) -> None:
         """Release the snapshot, before or after its end."""

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from etcdpy.rpc.grpc.member_view import MemberView, SnapshotSource
     from etcdpy.rpc.services.health import Health
     from etcdpy.server.proposals import Result
+    from etcdpy.server.scheduler import Scheduler
 
 UNKNOWN_ALARM: Final = "etcdserver: unknown alarm type"
 SNAPSHOT_CHUNK_BYTES: Final = 32 * 1024
@@ -132,11 +133,11 @@ class Maintenance(Service):
 
         def opened(source: SnapshotSource | None, error: Exception | None) -> None:
             if source is None:
-                call.fail(to_rpc_error(error or Stopped()))
+                call.fail(_snapshot_error(error or Stopped()))
             elif call.closed:
                 source.close()
             else:
-                _SnapshotStream(call, source).start()
+                _SnapshotStream(call, source, self._member.work).start()
 
         self._member.open_snapshot(opened)
 
@@ -163,38 +164,58 @@ class Maintenance(Service):
             check_admin(self._member, call)
 
 
-class _SnapshotStream:
-    """One snapshot sent to a client: the database in chunks, then the SHA-256 of all chunks."""
+def _snapshot_error(error: Exception) -> RpcError:
+    if isinstance(error, OSError):  # `SnapshotAborted`
+        return RpcError(Code.RESOURCE_EXHAUSTED, f"etcdserver: {error}")
+    return to_rpc_error(error)
 
-    def __init__(self, call: Call, source: SnapshotSource) -> None:
+
+class _SnapshotStream:
+    """One snapshot sent to a client: the database in chunks, then the SHA-256 of all chunks.
+
+    Reading a chunk encodes its records, so each is a step of the scheduler.
+    """
+
+    def __init__(self, call: Call, source: SnapshotSource, scheduler: Scheduler) -> None:
         self._call = call
         self._source = source
+        self._scheduler = scheduler
+        self._is_scheduled = False
         self._remaining = source.size_bytes
         self._digest = sha256()
 
     def start(self) -> None:
         self._call.on_cancel = self._source.close
-        self._call.on_writable = self._send_chunks
-        self._send_chunks()
+        self._call.on_writable = self._schedule
+        self._schedule()
 
-    def _send_chunks(self) -> None:
+    def _schedule(self) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._scheduler.add(self._send_chunk)
+
+    def _send_chunk(self) -> None:
+        self._is_scheduled = False
         call = self._call
-        while not call.closed and call.pending_bytes < SNAPSHOT_PENDING_BYTES_MAX:
-            if self._remaining <= 0:
-                self._send(self._digest.digest())
-                self._source.close()
-                call.finish()
-                return
-            try:
-                blob = self._source.read(min(SNAPSHOT_CHUNK_BYTES, self._remaining))
-            except OSError as error:  # the client was too slow (`SnapshotExpired`), or the disk failed
-                self._source.close()
-                call.fail(RpcError(Code.RESOURCE_EXHAUSTED, f"etcdserver: {error}"))
-                return
-            assert blob, f"snapshot ended {self._remaining} bytes early"
-            self._digest.update(blob)
-            self._remaining -= len(blob)
-            self._send(blob)
+        if call.closed:
+            self._source.close()
+            return
+        try:
+            blob = self._source.read(min(SNAPSHOT_CHUNK_BYTES, self._remaining))
+        except OSError as error:
+            self._source.close()
+            call.fail(_snapshot_error(error))
+            return
+        assert blob, f"snapshot ended {self._remaining} bytes early"
+        self._digest.update(blob)
+        self._remaining -= len(blob)
+        self._send(blob)
+        if not self._remaining:
+            self._send(self._digest.digest())
+            self._source.close()
+            call.finish()
+        elif call.pending_bytes < SNAPSHOT_PENDING_BYTES_MAX:
+            self._schedule()
 
     def _send(self, blob: bytes) -> None:
         response = SnapshotResponse(remaining_bytes=self._remaining, blob=blob, version=self._source.version)

@@ -11,26 +11,21 @@ from etcdpy.server.snapshots.contents import (
     encode_conf_state,
 )
 from etcdpy.server.snapshots.receiving import LOCK_SUFFIX, BadSnapshot, ReceivedDatabases
-from etcdpy.server.snapshots.sending import (
-    SNAPSHOT_FILES_MAX,
-    SnapshotExpired,
-    SnapshotReader,
-    SnapshotWriter,
-)
+from etcdpy.server.snapshots.sending import SnapshotSender
+from etcdpy.server.snapshots.stream import SnapshotAborted, SnapshotReader
 
 __all__ = [
     "CONF_STATE",
     "CONSISTENT_INDEX",
     "FIRST_WITH_STORAGE_VERSION",
     "LOCK_SUFFIX",
-    "SNAPSHOT_FILES_MAX",
     "STORAGE_VERSION",
     "TERM",
     "BadSnapshot",
     "ReceivedDatabases",
-    "SnapshotExpired",
+    "SnapshotAborted",
     "SnapshotReader",
-    "SnapshotWriter",
+    "SnapshotSender",
     "database",
     "describe",
     "encode_conf_state",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from etcdpy.backend import ETCD_BUCKETS, NAMES, Bucket
 from etcdpy.cluster.membership import Membership
@@ -11,8 +11,11 @@ from etcdpy.cluster.version import Version
 from etcdpy.raft.messages import Snapshot
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from etcdpy import bolt
     from etcdpy.backend import Reader
+    from etcdpy.backend.long_keys import Row
     from etcdpy.raft.messages import ConfState
     from etcdpy.server.extension import Extension
 
@@ -21,12 +24,25 @@ CONF_STATE, STORAGE_VERSION = b"confState", b"storageVersion"
 FIRST_WITH_STORAGE_VERSION = Version(3, 6)
 
 
+class Rows(Protocol):
+    """The buckets of a database at one moment: a view, or a copy of some of them."""
+
+    def get(self, bucket: int, key: bytes, /) -> bytes | None: ...
+
+    def items(self, bucket: int, /) -> Iterator[Row]: ...
+
+
 class _Buckets:
     """Adapts a read-only view to the interface of a backend. `put` and `delete` must not be called."""
 
-    def __init__(self, view: Reader) -> None:
-        self.get = view.get
-        self.items = view.items
+    def __init__(self, view: Rows) -> None:
+        self._view = view
+
+    def get(self, bucket: Bucket, key: bytes) -> bytes | None:
+        return self._view.get(bucket, key)
+
+    def items(self, bucket: Bucket) -> Iterator[Row]:
+        return self._view.items(bucket)
 
     def put(self, bucket: Bucket, key: bytes, value: bytes) -> None:
         raise AssertionError("a view is read-only")
@@ -35,7 +51,7 @@ class _Buckets:
         raise AssertionError("a view is read-only")
 
 
-def describe(view: Reader, extension: type[Extension]) -> tuple[Snapshot, str]:
+def describe(view: Rows, extension: type[Extension]) -> tuple[Snapshot, str]:
     """Return the raft snapshot that describes a view, and the storage version (empty before etcd 3.6)."""
     buckets = _Buckets(view)
     membership = Membership(buckets)
@@ -50,7 +66,7 @@ def describe(view: Reader, extension: type[Extension]) -> tuple[Snapshot, str]:
     return head, str(version) if is_new else ""
 
 
-def _number(view: Reader, name: bytes) -> int:
+def _number(view: Rows, name: bytes) -> int:
     return int.from_bytes(view.get(Bucket.META, name) or b"", "big")
 
 
@@ -60,13 +76,19 @@ def database(view: Reader, conf_state: ConfState, version: str) -> dict[bytes, b
     def source(bucket: Bucket) -> bolt.Source:
         return lambda: view.items(bucket)
 
+    meta = meta_rows(view, conf_state, version)
+    buckets = {NAMES[bucket]: source(bucket) for bucket in ETCD_BUCKETS}
+    return buckets | {NAMES[Bucket.META]: lambda: meta}
+
+
+def meta_rows(view: Rows, conf_state: ConfState, version: str) -> list[Row]:
+    """Return the rows of the bucket `meta`, with those that only etcd keeps up to date."""
     meta = dict(view.items(Bucket.META))
     meta[CONF_STATE] = encode_conf_state(conf_state)
     meta.pop(STORAGE_VERSION, None)
     if version:
         meta[STORAGE_VERSION] = version.encode()
-    buckets = {NAMES[bucket]: source(bucket) for bucket in ETCD_BUCKETS}
-    return buckets | {NAMES[Bucket.META]: lambda: sorted(meta.items())}
+    return sorted(meta.items())
 
 
 def encode_conf_state(conf_state: ConfState) -> bytes:

@@ -1,191 +1,212 @@
-"""Writes snapshots for clients and followers."""
+"""Opens snapshots for clients and followers, and aborts those that would harm the member."""
 
 from __future__ import annotations
 
-import os
-import tempfile
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING
 
-from etcdpy import bolt
-from etcdpy.server.errors import TooManyRequests
-from etcdpy.server.snapshots.contents import database, describe
+from etcdpy.server.errors import Stopped, TooManyRequests
+from etcdpy.server.snapshots.contents import describe
+from etcdpy.server.snapshots.paused_compaction import IDLE_S_MAX, PausedCompaction
+from etcdpy.server.snapshots.stream import CopiedRows, OpenSnapshot, SnapshotAborted, SnapshotReader
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
+    from collections.abc import Callable, Generator
 
-    from etcdpy.backend import Backend, BackendError, Reader
+    from etcdpy.backend import BackendError
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.member import Member
-    from etcdpy.server.platform import Worker
+    from etcdpy.server.platform import Timer, Worker
 
-    SnapshotDone = Callable[["SnapshotReader | None", Exception | None], None]
+    Done = Callable[[SnapshotReader | None, Exception | None], None]
 
-# Snapshots that are kept on disk for clients, in addition to the one that is being written.
-SNAPSHOT_FILES_MAX = 3
-# A snapshot that has not been read for this long may be removed in favour of a new one.
-SNAPSHOT_IDLE_S_MAX = 30.0
-
-
-class SnapshotExpired(OSError):
-    """The snapshot was removed because it was read too slowly."""
-
-    def __init__(self) -> None:
-        super().__init__("the snapshot was removed to make room for another one: it was read too slowly")
+# Limits of the snapshots that clients read at a time: their number, and the memory of their small buckets.
+# A million leases take 40 MB.
+SNAPSHOTS_MAX = 16
+COPIED_BYTES_MAX = 64 << 20
+CHECK_INTERVAL_S = 0.05
 
 
-@dataclass(slots=True, eq=False)
-class StoredSnapshot:
-    """A bbolt file and the raft snapshot (without data) that it belongs to. Several readers share it."""
+class _Preparation:
+    """A snapshot that cannot be read yet, and its callers."""
 
-    head: Snapshot
-    size_bytes: int
-    version: str
-    file: BinaryIO
-    readers: int = 0
-    read_at: float = 0.0
-
-    def close(self) -> None:
-        """Remove the file. Readers that have not finished fail."""
-        self.file.close()
+    def __init__(self, snapshot: OpenSnapshot, callers: list[Done]) -> None:
+        self.snapshot = snapshot
+        self.callers = callers
+        self.started_at = snapshot.read_at
+        self.described = CopiedRows()
+        self.steps: Generator[None, None, None] | None = None
 
 
-class SnapshotReader:
-    """Reads a stored snapshot for one caller. Implements `SnapshotSource` of the rpc package."""
+class SnapshotSender:
+    """Prepares the snapshots of one member, one at a time, and watches them until they have been read.
 
-    def __init__(self, stored: StoredSnapshot, clock: Callable[[], float]) -> None:
-        self._stored = stored
-        self._clock = clock
-        self._offset = 0
-        self._is_closed = False
-        self.head = stored.head
-        self.size_bytes = stored.size_bytes
-        self.version = stored.version
-        stored.readers += 1
-        stored.read_at = clock()
-
-    def read(self, size: int, /) -> bytes:
-        """Return the next bytes, fewer than `size` only at the end.
-
-        Raises:
-            SnapshotExpired: the snapshot was removed in favour of a new one.
-        """
-        stored = self._stored
-        if stored.file.closed:
-            raise SnapshotExpired
-        data = os.pread(stored.file.fileno(), size, self._offset)
-        self._offset += len(data)
-        stored.read_at = self._clock()
-        return data
-
-    def close(self) -> None:
-        """End reading. The file is removed with its last reader."""
-        if not self._is_closed:
-            self._is_closed = True
-            self._stored.readers -= 1
-            if not self._stored.readers:
-                self._stored.close()
-
-
-class SnapshotWriter:
-    """Writes snapshots of one member's backend, one at a time.
-
-    All callers that arrive before a snapshot is started share it, so any number of callers needs few files.
-    Only slow clients keep old files, at most `SNAPSHOT_FILES_MAX`. Followers have snapshots of their own.
-    These are never refused or removed, because the cluster needs them, and there is at most one per member.
+    All callers that arrive before a snapshot is started share it. Followers have snapshots of their own.
+    These are never refused, because the cluster needs them, and there is at most one per member.
     """
 
-    def __init__(self, member: Member, directory: Path, worker: Worker) -> None:
+    def __init__(self, member: Member, timer: Timer, worker: Worker) -> None:
         self._member = member
-        self._directory = directory
+        self._timer = timer
         self._worker = worker
-        self._clients: list[SnapshotDone] = []
-        self._followers: list[SnapshotDone] = []
-        self._served: list[SnapshotDone] = []  # callers of the snapshot that is being written
-        self._is_writing = False
-        self._kept: list[StoredSnapshot] = []  # read by clients
-        self._retired: list[Backend] = []
+        self._clients: list[Done] = []
+        self._followers: list[Done] = []
+        self._preparation: _Preparation | None = None
+        self._open: list[OpenSnapshot] = []
+        self._paused: PausedCompaction | None = None
+        self._is_checking = False
+        self._job = member.scheduler.job("snapshots", self._step, self._backlog)
 
-    def make(self, done: SnapshotDone, *, is_for_follower: bool = False) -> None:
-        """Write a snapshot of at least everything applied so far. `done` is called on the event loop."""
+    def open(self, done: Done, *, is_for_follower: bool = False) -> None:
+        """Open a snapshot of at least everything applied so far. `done` is called on the event loop."""
         (self._followers if is_for_follower else self._clients).append(done)
-        if not self._served:
-            self._begin()
+        self._begin_next()
+        self._check_later()
 
-    def _begin(self) -> None:
+    def state_replaced(self) -> None:
+        """Abort all snapshots. Called before the backend is closed for one from the leader."""
+        self._paused = None
+        for snapshot in self._still_open():
+            self._abort(snapshot, "a snapshot from the leader has replaced the database")
+
+    def _backlog(self) -> int:
+        preparing = 0 if self._preparation is None else len(self._preparation.callers)
+        return len(self._clients) + len(self._followers) + preparing
+
+    def _still_open(self) -> list[OpenSnapshot]:
+        self._open = [snapshot for snapshot in self._open if snapshot.is_open]
+        return self._open
+
+    # Preparation.
+
+    def _begin_next(self) -> None:
         """Start a snapshot for the waiting followers, or for the clients if no follower waits."""
+        if self._preparation is not None or not (self._followers or self._clients) or self._compacts_first():
+            return
         is_for_followers = bool(self._followers)
         if is_for_followers:
-            self._served, self._followers = self._followers, []
+            callers, self._followers = self._followers, []
         else:
-            self._served, self._clients = self._clients, []
-            if not self._may_keep_another():
-                self._end(None, TooManyRequests())
+            callers, self._clients = self._clients, []
+            if not self._may_open_another():
+                _fail(callers, TooManyRequests())
                 return
-        backend = self._member.state.backend
-        started = self._member.clock()
-
-        def written(stored: StoredSnapshot | None, error: Exception | None) -> None:
-            self._is_writing = False
-            self._close_retired()
-            backend.metrics.snapshots_s.observe(self._member.clock() - started)
-            if stored is not None and not is_for_followers:
-                self._kept.append(stored)
-            self._end(stored, error)
+        snapshot = OpenSnapshot(self._member, is_for_followers=is_for_followers)
+        self._open.append(snapshot)
+        self._preparation = preparation = _Preparation(snapshot, callers)
 
         def flushed(error: BackendError | None) -> None:
             if error is not None:
-                self._end(None, error)
-                return
-            self._is_writing = True
-            view = backend.view()
-            self._worker.run(lambda: self._write(view), written)
+                self._end(preparation, error)
+            elif preparation is self._preparation:
+                preparation.steps = snapshot.prepare(preparation.described)
+                self._job.wake()
 
-        backend.flush(flushed)
+        self._member.state.backend.flush(flushed)
 
-    def _may_keep_another(self) -> bool:
-        """Return whether one more snapshot for clients may be stored. If necessary, remove an idle one."""
-        self._kept = [stored for stored in self._kept if not stored.file.closed]
-        if len(self._kept) < SNAPSHOT_FILES_MAX:
-            return True
-        slowest = min(self._kept, key=lambda stored: stored.read_at)
-        if self._member.clock() - slowest.read_at < SNAPSHOT_IDLE_S_MAX:
+    def _compacts_first(self) -> bool:
+        """Return whether the next snapshot waits for a compaction. A follower's never waits for a client."""
+        member = self._member
+        compactor = member.state.store.compactor
+        if self._paused is not None and self._paused.is_finished:
+            self._paused = None  # later compactions do not count, because there may always be one
             return False
-        slowest.close()
+        if self._paused is None and compactor.is_pending:
+            self._paused = PausedCompaction(member.state, member.clock())
+        if self._paused is None or (self._followers and compactor.pauses):
+            return False
+        return self._paused.is_urgent(member.clock())
+
+    def _may_open_another(self) -> bool:
+        """Return whether one more snapshot for clients may be opened. If necessary, abort idle ones."""
+        kept = [snapshot for snapshot in self._still_open() if not snapshot.is_for_followers]
+        kept.sort(key=lambda snapshot: snapshot.read_at, reverse=True)
+        while len(kept) >= SNAPSHOTS_MAX or sum(one.copied_bytes for one in kept) >= COPIED_BYTES_MAX:
+            if self._member.clock() - kept[-1].read_at < IDLE_S_MAX:
+                return False
+            self._abort(kept.pop(), f"it was not read for {IDLE_S_MAX:g} s, and another one is requested")
         return True
 
-    def _end(self, stored: StoredSnapshot | None, error: Exception | None) -> None:
-        """Call the callers of this snapshot, then start the next one if others are waiting."""
-        served, self._served = self._served, []
-        # All readers are created first, because the file is removed when the last one is closed.
-        files = [None if stored is None else SnapshotReader(stored, self._member.clock) for _ in served]
-        for done, file in zip(served, files, strict=True):
-            done(file, error)
-        if (self._followers or self._clients) and not self._served:
-            self._begin()
+    def _step(self) -> bool:
+        preparation = self._preparation
+        if preparation is None or preparation.steps is None:
+            return False
+        snapshot = preparation.snapshot
+        snapshot.note_progress()
+        for _ in preparation.steps:
+            return True
+        preparation.steps = None
+        if not snapshot.is_for_followers:
+            self._end(preparation, None)
+            return False
 
-    def retire(self, backend: Backend) -> None:
-        """Close a backend that has been replaced, after the worker has finished reading it."""
-        backend.retire()
-        self._retired.append(backend)
-        self._close_retired()
+        def described(found: tuple[Snapshot, str] | None, error: Exception | None) -> None:
+            if found is not None:
+                snapshot.head = found[0]
+                snapshot.note_progress()
+            self._end(preparation, error)
 
-    def _close_retired(self) -> None:
-        if not self._is_writing:
-            retired, self._retired = self._retired, []
-            for backend in retired:
-                backend.abandon()
+        # The data of the extension may be large, and is decoded and encoded in one piece.
+        extension = type(self._member.state.extension)
+        self._worker.run(lambda: describe(preparation.described, extension), described)
+        return False
 
-    def _write(self, view: Reader) -> StoredSnapshot:
-        """Write a view to a file. Runs in a worker thread."""
-        with view:
-            head, version = describe(view, type(self._member.state.extension))
-            file = tempfile.TemporaryFile(dir=self._directory)  # noqa: SIM115  # outlives this call
-            try:
-                layout = bolt.write_file(file, database(view, head.conf_state, version))
-                file.flush()
-            except BaseException:
-                file.close()
-                raise
-            return StoredSnapshot(head, layout.size_bytes, version, file)
+    def _end(self, preparation: _Preparation, error: Exception | None) -> None:
+        """Call the callers of a preparation, unless it was aborted before."""
+        if preparation is not self._preparation:
+            return
+        self._preparation = None
+        member, snapshot = self._member, preparation.snapshot
+        self._timer.call_later(0, self._begin_next)
+        if error is not None:
+            if preparation.steps is not None:
+                preparation.steps.close()
+            snapshot.close()
+            _fail(preparation.callers, error)
+            return
+        member.state.backend.metrics.snapshots_s.observe(member.clock() - preparation.started_at)
+        # All readers are created first, because the snapshot is closed with the last one.
+        readers = [SnapshotReader(snapshot) for _ in preparation.callers]
+        for done, reader in zip(preparation.callers, readers, strict=True):
+            done(reader, None)
+
+    # Open snapshots.
+
+    def _check_later(self) -> None:
+        if not self._is_checking and (self._still_open() or self._backlog() or self._paused):
+            self._is_checking = True
+            self._timer.call_later(CHECK_INTERVAL_S, self._check)
+
+    def _check(self) -> None:
+        """Start a snapshot that has waited for a compaction, and abort those that one cannot wait for."""
+        self._is_checking = False
+        member = self._member
+        if member.is_stopped:
+            waiting, self._clients, self._followers = self._clients + self._followers, [], []
+            _fail(waiting, Stopped())
+            if self._preparation is not None:
+                self._end(self._preparation, Stopped())
+            return
+        self._begin_next()
+        if self._paused is not None and self._paused.is_finished:
+            self._paused = None
+        if self._still_open() and member.state.store.compactor.is_pending:
+            now = member.clock()
+            self._paused = paused = self._paused or PausedCompaction(member.state, now)
+            for snapshot in self._open:
+                reason = paused.reason_to_abort(snapshot, now)
+                if reason is not None:
+                    self._abort(snapshot, reason)
+        self._check_later()
+
+    def _abort(self, snapshot: OpenSnapshot, reason: str) -> None:
+        receiver = "follower" if snapshot.is_for_followers else "client"
+        self._member.log.warn("aborted a snapshot", receiver=receiver, reason=reason)
+        error = SnapshotAborted(reason)
+        snapshot.close(error)
+        if self._preparation is not None and self._preparation.snapshot is snapshot:
+            self._end(self._preparation, error)
+
+
+def _fail(callers: list[Done], error: Exception) -> None:
+    for done in callers:
+        done(None, error)

@@ -74,7 +74,7 @@ class SimPeers(LeaderRequests):
                 process.peer_api.report_snapshot(message.to, ok=False)
                 return
             view = process.backend.view()
-            snapshot, _ = describe(view, V2Extension)  # type: ignore[arg-type]
+            snapshot, _ = describe(view, V2Extension)
             self._world.network.send_snapshot(self._id, replace(message, snapshot=snapshot), view)
 
         process.backend.flush(flushed)

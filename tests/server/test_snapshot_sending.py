@@ -1,0 +1,291 @@
+"""Snapshots that are encoded while they are read: what may happen meanwhile, and when they are aborted."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from types import SimpleNamespace
+
+import pytest
+
+from etcdpy import bolt
+from etcdpy.backend import ETCD_BUCKETS, NAMES, Bucket
+from etcdpy.client import prefix
+from etcdpy.rpc.grpc.errors import Code
+from etcdpy.rpc.services.maintenance import Maintenance
+from etcdpy.server.errors import Stopped, TooManyRequests
+from etcdpy.server.snapshots import SnapshotAborted, paused_compaction, sending, stream
+from tests.rpc.fakes import RecordingCall
+from tests.server.test_long_work import result_of, with_member
+from tests.support.waiting import wait_until
+
+ROWS_MAX = 8
+
+
+async def fill(server, client, count=40, value=b"v" * 1000):
+    """Write keys that a snapshot reads in many steps, after the last entry of the member itself."""
+    await wait_until(lambda: server.member.state.membership.cluster_version is not None)
+    server.member.state.store.rows_max = ROWS_MAX
+    await asyncio.gather(*(client.put(f"{number:03}", value) for number in range(count)))
+
+
+def open_snapshot(server, *, is_for_follower=False):
+    return result_of(lambda done: server.api._snapshots.open(done, is_for_follower=is_for_follower))
+
+
+def read_rest(reader, beginning=b""):
+    data = beginning + reader.read(reader.size_bytes)
+    reader.close()
+    assert len(data) == reader.size_bytes
+    file = bolt.BoltFile(data)
+    file.check()
+    return {name: dict(file.items(name)) for name in file.buckets()}
+
+
+def stored(server):
+    backend = server.member.state.backend
+    backend.flush_sync()
+    return {NAMES[bucket]: dict(backend.items(bucket)) for bucket in ETCD_BUCKETS}
+
+
+def assert_same(found, expected):
+    for name in (b"confState", b"storageVersion"):
+        found[b"meta"].pop(name, None)
+        expected[b"meta"].pop(name, None)
+    assert found == expected
+
+
+def advance(server, seconds):
+    clock = server.member.clock
+    server.member.clock = lambda: clock() + seconds
+
+
+def check(server):
+    """Do now what a timer does while snapshots are open."""
+    server.api._snapshots._check()
+
+
+def leave_room(server, share):
+    state = server.member.state
+    state.backend.flush_sync()
+    state.quota.limit_bytes = int(state.backend.size_in_use_bytes / (1 - share))
+
+
+async def paused_compaction_of(server, client, **kind):
+    """Return a snapshot for which a compaction waits."""
+    await fill(server, client)
+    reader = await open_snapshot(server, **kind)
+    await fill(server, client)
+    await client.compact(server.member.state.store.revision)
+    check(server)
+    return reader
+
+
+@with_member
+async def test_a_snapshot_has_the_state_of_its_start_whatever_happens_later(server, client):
+    state = server.member.state
+    await fill(server, client)
+    await fill(server, client)
+    lease = await client.grant(100)
+    expected, index = stored(server), server.member.applied_index
+    reader = await open_snapshot(server)
+    beginning = reader.read(20_000)
+    assert state.backend.open_readers == 1
+    await client.revoke(lease)
+    await client.delete(prefix("0"))
+    await client.compact(state.store.revision)
+    await client.defragment()
+    await fill(server, client)
+    assert state.store.compactor.step()
+    assert reader.head.index == index
+    assert_same(read_rest(reader, beginning), expected)
+    await wait_until(lambda: not state.store.compactor.is_pending)
+
+
+@with_member
+async def test_a_half_done_compaction_pauses_until_the_last_record_is_encoded(server, client):
+    store = server.member.state.store
+    for _ in range(3):
+        await fill(server, client)
+    store.compact(store.revision)
+    store.backend.flush_sync()
+    while not store.metrics.compacted_records:
+        store.compactor.step(ROWS_MAX)
+    opened, expected = open_snapshot(server), stored(server)
+    assert 40 < len(expected[b"key"]) < 120
+    reader = await opened
+    for _ in range(100):
+        assert store.compactor.step()
+    data = reader.read(reader.size_bytes)
+    await wait_until(lambda: not store.compactor.is_pending)
+    assert dict(bolt.BoltFile(data).items(b"key")) == expected[b"key"]
+
+
+@with_member
+async def test_a_snapshot_has_nothing_of_a_staged_entry(server, client):
+    await fill(server, client)
+    store = server.member.state.store
+    expected = stored(server)[b"key"]
+    txn = store.begin()
+    store.begin_staging()
+    txn.delete_range(b"0", b"1")
+    store.switch_view()
+    reader = await open_snapshot(server)
+    store.switch_view()
+    store.end_staging()
+    txn.end()
+    assert len(stored(server)[b"key"]) == 80
+    assert read_rest(reader)[b"key"] == expected
+
+
+@with_member
+async def test_a_step_reads_few_rows_and_few_bytes(server, client):
+    await fill(server, client)
+    await fill(server, client, 4, bytes(stream.STEP_BYTES))
+    await asyncio.gather(*(client.grant(100) for _ in range(10 * ROWS_MAX)))
+    expected = stored(server)
+    snapshot = stream.OpenSnapshot(server.member, is_for_followers=False)
+    assert len(list(snapshot.prepare(stream.CopiedRows()))) >= 10 + 5 + 4
+    assert max(map(len, snapshot.pieces())) < 3 * stream.STEP_BYTES
+    assert_same(read_rest(stream.SnapshotReader(snapshot)), expected)
+
+
+@with_member
+async def test_changed_records_never_make_a_complete_file(server, client):
+    await fill(server, client)
+    reader = await open_snapshot(server)
+    backend = server.member.state.backend
+    backend.delete(Bucket.KEY, backend.last(Bucket.KEY)[0])
+    backend.flush_sync()
+    with pytest.raises(SnapshotAborted, match="records have changed"):
+        reader.read(reader.size_bytes)
+
+
+@with_member
+async def test_a_thousand_requests_share_two_snapshots(server, client):
+    await client.put("key", "value")
+    readers = await asyncio.gather(*(open_snapshot(server) for _ in range(1000)))
+    state = server.member.state
+    assert state.backend.metrics.snapshots_s.count == state.store.compactor.pauses == 2
+    assert len(read_rest(readers[0])[b"key"]) == len(read_rest(readers[-1])[b"key"]) == 1
+    for reader in readers:
+        reader.close()
+    assert not state.store.compactor.pauses
+
+
+@with_member
+async def test_only_clients_are_limited_and_an_idle_one_makes_way(server, client):
+    await fill(server, client)
+    kept = [await open_snapshot(server) for _ in range(sending.SNAPSHOTS_MAX)]
+    with pytest.raises(TooManyRequests):
+        await open_snapshot(server)
+    assert read_rest(await open_snapshot(server, is_for_follower=True))
+    advance(server, 2 * paused_compaction.IDLE_S_MAX)
+    beginning = kept[0].read(10)
+    assert read_rest(await open_snapshot(server))
+    assert read_rest(kept[0], beginning)
+    with pytest.raises(SnapshotAborted, match="another one is requested"):
+        kept[1].read(10)
+
+
+@with_member
+async def test_a_full_database_aborts_nothing_while_no_compaction_is_due(server, client):
+    await fill(server, client)
+    leave_room(server, 0)
+    reader = await open_snapshot(server)
+    advance(server, 3600)
+    check(server)
+    assert len(read_rest(reader)[b"key"]) == 40
+
+
+@with_member
+async def test_a_compaction_waits_as_long_as_the_receiver_reads(server, client):
+    reader = await paused_compaction_of(server, client)
+    for _ in range(10):
+        advance(server, paused_compaction.IDLE_S_MAX / 2)
+        check(server)
+        assert reader.read(1000)
+    advance(server, paused_compaction.IDLE_S_MAX)
+    await wait_until(lambda: not server.member.state.store.compactor.is_pending)
+    with pytest.raises(SnapshotAborted, match="not read for 30 s"):
+        reader.read(reader.size_bytes)
+
+
+@with_member
+async def test_a_client_is_told_that_its_snapshot_was_aborted_for_the_quota(server, client):
+    await fill(server, client, 4, bytes(1 << 20))
+    call = RecordingCall()
+    call.is_writable = False
+    Maintenance(server.api).snapshot(call, b"")
+    await wait_until(lambda: call.queued)
+    leave_room(server, 0.04)
+    await client.compact(server.member.state.store.revision, physical=True)
+    call.is_writable = True
+    call.flush()
+    await wait_until(lambda: call.closed)
+    assert call.error.code == Code.RESOURCE_EXHAUSTED
+    assert "snapshot was aborted: the database is close to its quota" in str(call.error)
+    await client.put("still", "writable")
+
+
+@with_member
+async def test_a_follower_that_reads_is_not_aborted_for_room(server, client):
+    reader = await paused_compaction_of(server, client, is_for_follower=True)
+    leave_room(server, 0)
+    reader.read(10)
+    check(server)
+    assert server.member.state.store.compactor.pauses
+    advance(server, paused_compaction.FOLLOWER_IDLE_S_MAX)
+    check(server)
+    with pytest.raises(SnapshotAborted, match="close to its quota"):
+        reader.read(reader.size_bytes)
+
+
+@with_member
+async def test_a_snapshot_is_aborted_when_half_of_the_volumes_room_is_gone(server, client):
+    with pytest.MonkeyPatch.context() as patch:
+        volume = SimpleNamespace(total=1 << 40, free=1 << 39)
+        patch.setattr(shutil, "disk_usage", lambda path: volume)
+        reader = await paused_compaction_of(server, client)
+        volume.free = 3 << 37
+        check(server)
+        assert reader.read(10)
+        volume.free = 1 << 37
+        check(server)
+    with pytest.raises(SnapshotAborted, match="volume is filling up"):
+        reader.read(reader.size_bytes)
+
+
+@with_member
+async def test_overlapping_snapshots_let_a_compaction_run_but_no_follower_waits_for_a_client(server, client):
+    first = await paused_compaction_of(server, client)
+    advance(server, paused_compaction.OVERDUE_S + 1)
+    second = open_snapshot(server)
+    assert len(read_rest(await open_snapshot(server, is_for_follower=True))[b"key"]) == 80
+    assert not second.done()
+    first.close()
+    assert len(read_rest(await second)[b"key"]) == 40
+
+
+@with_member
+async def test_a_snapshot_from_the_leader_aborts_open_and_unfinished_ones(server, client):
+    await fill(server, client)
+    reader = await open_snapshot(server)
+    backend, sender = server.member.state.backend, server.api._snapshots
+    job = sender._job
+    sender._job = SimpleNamespace(wake=lambda: (sender._step(), sender.state_replaced()))
+    unfinished = open_snapshot(server)
+    with pytest.raises(SnapshotAborted, match="replaced"):
+        await unfinished
+    with pytest.raises(SnapshotAborted, match="replaced"):
+        reader.read(reader.size_bytes)
+    assert backend.open_readers == 1
+    sender._job = job
+    assert read_rest(await open_snapshot(server))
+
+
+@with_member
+async def test_waiting_callers_fail_when_the_member_stops(server, client):
+    opened = [open_snapshot(server), open_snapshot(server)]
+    server.member.stop()
+    assert [type(error) for error in await asyncio.gather(*opened, return_exceptions=True)] == [Stopped] * 2
