@@ -38,10 +38,6 @@ PAUSE_RATIO: Final = 4
 PAUSE_S_MAX: Final = 0.25
 OPERATIONS_MAX: Final = 100_000
 
-# Free space that small commits leave at most: LMDB writes changed pages to new places, and reuses the old
-# ones two commits later.
-COMMIT_BYTES: Final = 1 << 17
-
 # File of a defragmentation in progress.
 COPY_SUFFIX: Final = ".tmp"
 
@@ -52,7 +48,13 @@ CallSoon = Callable[[Callable[[], None]], object]
 
 
 class Backend:
-    """The database of one member: LMDB, and the open and the frozen batch of writes."""
+    """The database of one member: LMDB, and the open and the frozen batch of writes.
+
+    Attributes:
+        size_bytes: size of the file. Like the other sizes, it does not include unflushed changes.
+        quota_bytes: the size that counts towards the quota (see `Tally`). Only a defragmentation lowers it.
+        live_bytes: the part of `quota_bytes` that has data, including the history that is not compacted.
+    """
 
     def __init__(
         self,
@@ -436,6 +438,9 @@ class Backend:
             return
         database = self._database
         db, short = database.buckets[bucket], [row for row in rows if len(row[0]) <= CHUNK]
+        tally = database.tally.copy()
+        if bucket == Bucket.KEY:
+            tally.add_rows(short)
         try:
             with database.env.begin(write=True) as txn:
                 if short:
@@ -444,8 +449,10 @@ class Backend:
                     for key, value in rows:
                         if len(key) > CHUNK:
                             put_long(txn, bucket, db, database.tails, key, value)
+                tally.store(txn, database.buckets)
         except lmdb.Error as error:
             raise translate(error, self.path) from error
+        database.tally = tally
         self._reader.close()
         self._renew_reader()
 
@@ -572,12 +579,6 @@ class Backend:
         return self._pages_in_use * self._database.page_bytes
 
     @property
-    def quota_bytes(self) -> int:
-        """Size that counts towards the quota: without the few free pages that every commit leaves."""
-        size = self.size_bytes
-        return size - min(size - self.size_in_use_bytes, COMMIT_BYTES)
-
-    @property
     def open_readers(self) -> int:
         """Number of open read transactions."""
         return self._database.open_readers
@@ -610,8 +611,9 @@ class Backend:
         self._pages_in_use = None
         self._reader = self._database.reader()
         self._read = self._reader.read
-        # Every write that needs quota reads this size, so it is not read from LMDB each time.
         self.size_bytes = self._database.size_bytes
+        tally = self._database.tally
+        self.quota_bytes, self.live_bytes = tally.peak_bytes, tally.live_bytes
         if self._observer is not None:
             self._observer(self._database)
 

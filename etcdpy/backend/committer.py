@@ -21,6 +21,7 @@ import lmdb
 from etcdpy.backend.buckets import Bucket
 from etcdpy.backend.errors import BackendError, damaged
 from etcdpy.backend.long_keys import CHUNK, delete_long, put_long
+from etcdpy.backend.tally import Tally, record_bytes
 
 if TYPE_CHECKING:
     from etcdpy.backend.batch import Batch
@@ -40,19 +41,45 @@ def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics")
         # Writes to the removed file would be lost at the next start, and the log before them may be removed
         # by then.
         raise damaged(database.path, "it was removed while the member was running")
+    tally = database.tally.copy()
     try:
         with database.env.begin(write=True) as txn:
             for bucket in Bucket:
                 values = batch.values[bucket]
                 keys = iter(values)
                 while part := sort_keys(islice(keys, PART_KEYS)):
-                    _write_keys(txn, bucket, database.buckets[bucket], database.tails, values, part)
+                    if bucket is Bucket.KEY:
+                        _write_records(txn, database, values, part, tally)
+                    else:
+                        _write_keys(txn, bucket, database.buckets[bucket], database.tails, values, part)
+            tally.store(txn, database.buckets)
             written = perf_counter()
     except lmdb.Error as error:
         raise database.explain(error) from error
+    database.tally = tally
     ended = perf_counter()
     metrics.writes_s.observe(ended - written)
     metrics.commits_s.observe(ended - started)
+
+
+def _write_records(
+    txn: Any, database: "Database", values: dict[bytes, bytes | None], keys: list[bytes], tally: Tally
+) -> None:
+    """Write changes of KEY like `_write_keys`, and count them. A record is never overwritten."""
+    db, removed_bytes = database.buckets[Bucket.KEY], 0
+    rows: list[tuple[bytes, bytes]] = []
+    for key in keys:
+        value = values[key]
+        if len(key) > CHUNK:
+            _write_keys(txn, Bucket.KEY, db, database.tails, values, [key])
+        elif value is not None:
+            rows.append((key, value))
+        elif (removed := txn.pop(key, db)) is not None:
+            removed_bytes += record_bytes(len(key) + len(removed))
+    tally.remove(removed_bytes)
+    if rows:
+        put_rows(txn, db, rows)
+        tally.add_rows(rows)
 
 
 def _write_keys(

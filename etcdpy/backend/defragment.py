@@ -77,6 +77,8 @@ class Copy:
             self._copy = Database(self._path, self._map_bytes)
         try:
             more = self._copy_rows()
+            if not more:
+                self._store_tally()
         except lmdb.Error as error:
             raise translate(error, self._target) from error
         if not more:
@@ -95,6 +97,8 @@ class Copy:
                 for table, values in enumerate(self._changes(batch, source_txn)):
                     if values:
                         _write_rows(txn, self._copy.tables[table], values)
+            if self.is_placed:
+                self._store_tally()
         except lmdb.Error as error:
             self._failure = translate(error, self._target)
             if self.is_placed:
@@ -127,6 +131,14 @@ class Copy:
             put_rows(txn, copy.tables[self._table], rows)
         self._last = rows[-1][0]
         return True
+
+    def _store_tally(self) -> None:
+        """Give the complete copy the counted size of the source, without its free space."""
+        copy, tally = self.database, self._source.tally.copy()
+        tally.peak_bytes = 0
+        with copy.env.begin(write=True) as txn:
+            tally.store(txn, copy.buckets)
+        copy.tally = tally
 
     def _replace_source(self) -> None:
         with self._target_lock:

@@ -25,6 +25,7 @@ from etcdpy.backend.errors import (
 )
 from etcdpy.backend.file_check import check_file
 from etcdpy.backend.reader import Reader
+from etcdpy.backend.tally import Tally
 from etcdpy.fsync import sync_path
 
 # Reserved address space, which uses no disk or memory. It is halved until the operating system accepts it.
@@ -75,6 +76,9 @@ class Database:
             self.page_bytes = int(self.env.stat()["psize"])
             self.buckets: list[Any] = [self.env.open_db(NAMES[bucket]) for bucket in Bucket]
             self.tails: Any = self.env.open_db(TAILS_NAME)
+            self.tally = Tally()
+            with self.env.begin(buffers=True) as txn:
+                self.tally.load(txn, self.buckets)
         except lmdb.Error as error:
             self.close()
             raise translate(error, path) from error

@@ -3,7 +3,6 @@
 Packages that use the backend do not import `lmdb`. Mistakes in our own code are assertions instead.
 """
 
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -11,6 +10,7 @@ from typing import Final
 
 import lmdb
 
+from etcdpy.backend.volume import volume_of
 from etcdpy.memory import address_limit_bytes
 
 # If a write fails with less free space than this, the disk is reported as full: one batch may be as large.
@@ -89,8 +89,5 @@ def explained(path: Path) -> Iterator[None]:
 
 def _has_free_space(directory: Path) -> bool:
     """Return whether at least `FREE_BYTES_MIN` are free on the disk."""
-    try:
-        disk = os.statvfs(directory)
-    except OSError:  # the directory was removed
-        return True
-    return disk.f_bavail * disk.f_frsize >= FREE_BYTES_MIN
+    volume = volume_of(directory)
+    return volume is None or volume.available_bytes >= FREE_BYTES_MIN

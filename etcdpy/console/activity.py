@@ -69,8 +69,8 @@ class Activity:
                 writes_per_second=round((requests - reads) / INTERVAL_S, 1),
                 mean_latency_ms=round(taken_ms / requests, 3) if requests else None,
                 p99_latency_ms=_p99_ms(buckets) if requests else None,
-                size_bytes=backend.size_bytes,
-                in_use_bytes=backend.size_in_use_bytes,
+                size_bytes=backend.quota_bytes,
+                in_use_bytes=backend.live_bytes,
             )
         )
 

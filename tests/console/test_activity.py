@@ -13,7 +13,7 @@ def test_samples() -> None:
     requests = RequestTimes()
     member: Any = SimpleNamespace(
         metrics=SimpleNamespace(requests=requests),
-        state=SimpleNamespace(backend=SimpleNamespace(size_bytes=100, size_in_use_bytes=60)),
+        state=SimpleNamespace(backend=SimpleNamespace(quota_bytes=100, live_bytes=60)),
     )
     requests.observe("range", 100.0)
     activity = Activity(member, lambda: 5_000_000)

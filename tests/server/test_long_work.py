@@ -99,7 +99,7 @@ async def test_a_compaction_does_not_wait_for_a_read_if_the_database_is_nearly_f
     await client.put("key", "old")
     unread = state.store.open_range(pb.RangeRequest(key=b"\0", range_end=b"\0"))
     await client.put("key", "new")
-    state.quota.limit_bytes = state.backend.size_in_use_bytes
+    state.quota.limit_bytes = state.backend.live_bytes
     await client.compact(state.store.revision, physical=True)
     with pytest.raises(Compacted):
         unread.read()

@@ -19,7 +19,7 @@ COMPACTION_OPERATIONS_MAX = 10_000
 # A compaction waits this long for reads that still need what it removes; then they fail. Otherwise a client
 # that stops reading would keep the database growing.
 COMPACTION_HOLD_S_MAX = 60.0
-# It does not wait at all once the pages in use fill this share of the quota: writes are more important.
+# It does not wait at all once the data fills this share of the quota: writes are more important.
 COMPACTION_HOLD_QUOTA_SHARE = 0.8
 
 
@@ -108,9 +108,7 @@ class Compactions:
             return False
         if self._held_since is None:
             self._held_since = now
-        is_nearly_full = (
-            0 < COMPACTION_HOLD_QUOTA_SHARE * state.quota.limit_bytes <= state.backend.size_in_use_bytes
-        )
+        is_nearly_full = 0 < COMPACTION_HOLD_QUOTA_SHARE * state.quota.limit_bytes <= state.backend.live_bytes
         if now - self._held_since < COMPACTION_HOLD_S_MAX and not is_nearly_full:
             return True
         self._held_since = None

@@ -20,7 +20,7 @@ def defragment(
     backend: Backend, log: Logger, clock: Callable[[], float], done: Callable[[BackendError | None], None]
 ) -> None:
     """Flush all writes, then copy the database to a new file without unused pages."""
-    size_before, in_use_before, started = backend.size_bytes, backend.size_in_use_bytes, clock()
+    size_before, in_use_before, started = backend.quota_bytes, backend.live_bytes, clock()
 
     def begin(error: BackendError | None) -> None:
         if error is not None:
@@ -36,8 +36,8 @@ def defragment(
             log.info(
                 "finished defragmenting directory",
                 path=str(backend.path),
-                current_db_size_bytes_diff=backend.size_bytes - size_before,
-                current_db_size_in_use_bytes_diff=backend.size_in_use_bytes - in_use_before,
+                current_db_size_bytes_diff=backend.quota_bytes - size_before,
+                current_db_size_in_use_bytes_diff=backend.live_bytes - in_use_before,
                 **_sizes(backend),
                 took=duration_text(clock() - started),
             )
@@ -49,7 +49,10 @@ def defragment(
 def is_worthwhile(backend: Backend, log: Logger, threshold_megabytes: int) -> bool:
     """Return whether a defragmentation would free at least the given number of megabytes."""
     threshold = threshold_megabytes * MEGABYTE
-    if backend.size_bytes - backend.size_in_use_bytes >= threshold:
+    if (
+        max(backend.size_bytes - backend.size_in_use_bytes, backend.quota_bytes - backend.live_bytes)
+        >= threshold
+    ):
         return True
     log.info(
         "Skipping defragmentation",
@@ -61,10 +64,11 @@ def is_worthwhile(backend: Backend, log: Logger, threshold_megabytes: int) -> bo
 
 
 def _sizes(backend: Backend) -> dict[str, object]:
-    size, in_use = backend.size_bytes, backend.size_in_use_bytes
+    size, in_use = backend.quota_bytes, backend.live_bytes
     return {
         "current-db-size-bytes": size,
         "current-db-size": human_bytes(size),
         "current-db-size-in-use-bytes": in_use,
         "current-db-size-in-use": human_bytes(in_use),
+        "file-size-bytes": backend.size_bytes,
     }

@@ -209,6 +209,10 @@ METRICS: Mapping[str, tuple[str, str]] = {
         "The total latency distributions of v3 snapshot save",
     ),
     "etcd_snap_fsync_duration_seconds": ("histogram", "The latency distributions of fsync called by snap."),
+    "etcdpy_db_file_size_bytes": (
+        "gauge",
+        "Size of the database file, including the tables that do not count towards the quota.",
+    ),
     "etcdpy_event_loop_delay_seconds": (
         "histogram",
         "How late the event loop has run the timer of heartbeats.",

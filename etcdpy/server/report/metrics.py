@@ -215,8 +215,9 @@ def _backend(member: Member) -> Iterator[Family]:
     yield times("etcd_disk_backend_defrag_duration_seconds", counters.defragments_s)
     yield times("etcd_disk_backend_snapshot_duration_seconds", counters.snapshots_s)
     yield single("etcd_disk_defrag_inflight", counters.defragmenting)
-    yield single("etcd_mvcc_db_total_size_in_bytes", backend.size_bytes)
-    yield single("etcd_mvcc_db_total_size_in_use_in_bytes", backend.size_in_use_bytes)
+    yield single("etcd_mvcc_db_total_size_in_bytes", backend.quota_bytes)
+    yield single("etcd_mvcc_db_total_size_in_use_in_bytes", backend.live_bytes)
+    yield single("etcdpy_db_file_size_bytes", backend.size_bytes)
     yield single("etcd_mvcc_db_open_read_transactions", backend.open_readers)
     yield single("etcd_server_quota_backend_bytes", member.state.quota.limit_bytes)
 

@@ -40,8 +40,8 @@ class StatusReport:
             node.commit,
             member.applied_index,
             member.is_learner,
-            backend.size_bytes,
-            backend.size_in_use_bytes,
+            backend.quota_bytes,
+            backend.live_bytes,
             state.quota.limit_bytes,
             membership.cluster_version,
             membership.downgrade,
@@ -57,8 +57,8 @@ class StatusReport:
         errors = [] if member.leader_id else ["etcdserver: no leader"]
         response = pb.StatusResponse(
             version=ETCD_VERSION,
-            dbSize=state.backend.size_bytes,
-            dbSizeInUse=state.backend.size_in_use_bytes,
+            dbSize=state.backend.quota_bytes,
+            dbSizeInUse=state.backend.live_bytes,
             leader=member.leader_id,
             raftIndex=member.commit_index,
             raftTerm=member.raft_term,

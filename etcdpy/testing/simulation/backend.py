@@ -102,7 +102,7 @@ class MemoryBackend:
 
     size_bytes = 0
     size_in_use_bytes = 0
-    quota_bytes = 0
+    quota_bytes = live_bytes = 0
     failure: BackendError | None = None
     path = Path("/member/snap/db")
     pending_operations = open_operations = 0
