@@ -259,12 +259,6 @@ class Backend:
             del stored[bisect_left(stored, next_start, key=itemgetter(0)) :]
         return self._merged(bucket, stored, changed), next_start
 
-    def stored_pieces(
-        self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
-    ) -> Iterator[list[Row]]:
-        """Iterate like `pieces`, but only over what is on disk (see `open_batch`)."""
-        return self._reader.pieces(bucket, start, end, first_rows)
-
     def value_page(
         self, bucket: int, start: bytes, end: bytes | None, rows_max: int
     ) -> tuple[list[bytes], bytes | None]:
@@ -330,11 +324,6 @@ class Backend:
         """Note that the open batch has the effects of all raft entries up to `index`."""
         self.consistent_index = index
         self.consistent_term = term
-
-    @property
-    def open_batch(self) -> int:
-        """Number of the open batch. It is on disk when `flushed_batches` is higher."""
-        return self._frozen_batches
 
     @property
     def pending_operations(self) -> int:

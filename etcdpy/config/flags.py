@@ -465,7 +465,9 @@ class FeatureFlags:
     compaction_batch_limit: int = flag(
         INT, 0, "Maximum number of revisions deleted in one compaction batch (0 is 1000)."
     )
-    compaction_sleep_interval_s: float = flag(DURATION, 0.0, "Pause between compaction batches (0 is 10ms).")
+    compaction_sleep_interval_s: float = flag(
+        DURATION, 0.0, "Pause between compaction batches (0 is as long as the batch has taken)."
+    )
     watch_progress_notify_interval_s: float = flag(
         DURATION, 0.0, "Interval between progress notifications of watches (0 is 10m)."
     )

@@ -48,7 +48,6 @@ DEFAULTS_FOR_ZERO: Mapping[str, float] = {
     "backend_batch_interval_s": 0.1,
     "backend_batch_limit": 10_000,
     "compaction_batch_limit": 1_000,
-    "compaction_sleep_interval_s": 0.01,
     "watch_progress_notify_interval_s": 600.0,
     "warning_unary_request_duration_s": 0.3,
 }

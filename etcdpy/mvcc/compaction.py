@@ -4,25 +4,40 @@ Compacting at revision C removes all records with a main revision up to C, excep
 That one is removed too if it is a tombstone older than C. (A tombstone of exactly C stays until the next
 compaction, so that a watch from C still receives it.)
 
+Each link up to C names a record that was replaced. Records that were never replaced are not read, so a
+compaction costs what it removes. A tombstone is removed with its own link; those that have none are at the
+revision of the compaction before. The records of a key are removed oldest first, so a snapshot between two
+steps never has a put without the tombstone that followed it.
+
 Readers see the compaction at once; the records are removed in the background. `scheduledCompactRev` is stored
-with the request and `finishedCompactRev` at the end. Each step decides from the index which of the remaining
-records are needed, so a member that stops halfway starts again at the first record and gets the same result.
-
-Records and links are stored in the order of revisions, so whole pages become free. All links up to C are
-removed, because every look-up ends at the newest entry up to C.
-
-A compaction reads all records up to C, so it also computes their hash. The last few hashes are remembered:
-members can be compared at a revision that both have compacted.
+with the request and `finishedCompactRev` at the end. A link is removed in the same step as its record, so a
+member that stops halfway continues with the links that are left.
 """
 
+from collections.abc import Iterator
 from typing import Final
 
 from etcdpy.backend import Backend, Bucket
+from etcdpy.mvcc.compaction_hash import (
+    CompactionHash,
+    CompactionHashes,
+    CompactionHashJob,
+    page_digest,
+    record_digest,
+)
 from etcdpy.mvcc.errors import CorruptStore
-from etcdpy.mvcc.hash import HashKV, KeepSet, RecordHash
-from etcdpy.mvcc.key_index import Row, forget
+from etcdpy.mvcc.key_index import Row, forget, replaced_record
 from etcdpy.mvcc.metrics import StoreMetrics
-from etcdpy.mvcc.records import REVISION_BYTES, encode_main, encode_revision, is_tombstone, key_of, main_of
+from etcdpy.mvcc.record_pages import PAGE_BYTES, record_pages
+from etcdpy.mvcc.records import (
+    REVISION_BYTES,
+    TOMBSTONE_MARK,
+    encode_main,
+    encode_revision,
+    is_tombstone,
+    key_of,
+    main_of,
+)
 
 _KEY: Final = Bucket.KEY.value
 _LINKS: Final = Bucket.LINKS.value
@@ -31,76 +46,142 @@ SCHEDULED: Final = b"scheduledCompactRev"
 FINISHED: Final = b"finishedCompactRev"
 
 NOTHING_COMPACTED: Final = -1
-HASHES_MAX: Final = 10
+# A large compaction reads at most so many records for its hash, for each one that it removes.
+TAIL_ROWS_PER_LINK: Final = 8
 
 
 class Compaction:
     """The remaining work of one compaction.
 
-    Attributes:
-        leaves_keys: whether any key exists at the compacted revision.
+    Args:
+        previous: the revision of the compaction that has finished when this one begins.
+        is_resumed: whether it was scheduled before the store was opened. Some records may be gone then, here
+            or at the member whose snapshot was imported, so it has no hash.
     """
 
     def __init__(
-        self, backend: Backend, revision: int, previous: int, metrics: StoreMetrics, *, hashes: bool
+        self,
+        backend: Backend,
+        revision: int,
+        previous: int,
+        metrics: StoreMetrics,
+        hashes: CompactionHashes,
+        *,
+        is_resumed: bool,
     ) -> None:
         self.revision = revision
-        self._metrics = metrics
-        self._previous = previous
         self._backend = backend
-        self._keep = KeepSet(backend, revision, with_tombstones=True)
-        # Records that an interrupted compaction has removed would be missing in a hash.
-        self._hash = RecordHash(previous, self._keep) if hashes else None
-        self._position = b""
+        self._previous = previous
+        self._metrics = metrics
+        self._hashes = hashes
+        self._is_resumed = is_resumed
+        self._hash = CompactionHash(previous, revision)
         self._end = encode_main(revision + 1)
-        self._first_batch = 0
-        self.leaves_keys = False
-
-    @property
-    def result(self) -> HashKV | None:
-        """The hash of the records before the compaction, after the last step."""
-        return None if self._hash is None else HashKV(self._hash.value, self._previous, self.revision)
+        self._rows_max = 1
+        self._digests: list[bytes] = []  # of the current step
+        self._steps = self._run()
 
     def step(self, limit: int) -> bool:
-        """Check about `limit` records and remove those not needed; return whether there are more."""
-        if self._hash is not None and self._hash.prepare(limit):
-            return True
-        rows = self._next_rows(_KEY, limit)
-        if rows:
-            self._remove_records(rows)
+        """Read about `limit` rows and remove what they make obsolete; return whether there is more to do."""
+        self._rows_max = limit
+        has_more = next(self._steps, False)
+        self._hashes.add_digests(self.revision, self._digests)
+        self._digests = []
+        return has_more
+
+    def _run(self) -> Iterator[bool]:
+        if self._is_resumed:
+            self._hashes.drop_digests(self.revision)
         else:
-            rows = self._next_rows(_LINKS, limit)  # links whose records have been removed already
-        if not rows:
-            return False
-        position, self._position = self._position, rows[-1][0] + b"\x00"
-        for row, _ in self._backend.items(_LINKS, position, self._position):
-            self._backend.delete(_LINKS, row)
-        return True
+            yield from self._read_tail_if_large()
+        position: bytes | None = b""
+        while position is not None:
+            position = self._remove_linked(position)
+            yield True
+        yield from self._remove_unlinked_tombstones()
+        if not self._is_resumed:
+            yield from self._find_survivor()
+            self._hashes.add(self._hash)
 
-    def _next_rows(self, bucket: int, limit: int) -> list[Row]:
-        """Return the next rows of a bucket up to the compacted revision."""
+    def _read_tail_if_large(self) -> Iterator[bool]:
+        """Prepare the hash without digests of single records, if there may be too many of them."""
+        links = 0
+        position: bytes | None = b""
+        while position is not None:
+            values, position = self._backend.value_page(_LINKS, position, self._end, self._rows_max)
+            links += len(values)
+            yield True
+        if 2 * links <= self._hashes.digests_max:  # a link removes a record, and perhaps a tombstone
+            return
+        tail: list[tuple[int, int]] = []
+        rows_left = TAIL_ROWS_PER_LINK * links
+        for rows in record_pages(self._backend, encode_main(self._previous + 1), self._end, self._rows_max):
+            rows_left -= len(rows)
+            if rows_left < 0:
+                return
+            tail.append(page_digest(rows))
+            yield True
+        self._hash.tail = tail
+        self._hashes.drop_digests(self.revision)
+
+    def _remove_linked(self, start: bytes) -> bytes | None:
+        """Remove the next links with their records. Return the start of the next step, None at the end."""
         backend = self._backend
-        # No records up to the revision are added any more, and those that were removed are before the current
-        # position. Once the batch that was open at the start is on disk, only the disk has to be read.
-        if not self._position:
-            self._first_batch = backend.open_batch
-        is_stored = backend.flushed_batches > self._first_batch
-        pieces = backend.stored_pieces if is_stored else backend.pieces
-        return next(pieces(bucket, self._position, self._end, limit), [])
+        links, position = backend.page(_LINKS, start, self._end, self._rows_max)
+        kept_tombstones = encode_main(self.revision)
+        needs_digests = self._hashes.has_digests(self.revision)
+        read_bytes = 0
+        for revision, link in links:
+            if read_bytes > PAGE_BYTES:
+                return revision
+            backend.delete(_LINKS, revision)
+            record = replaced_record(link)
+            if not needs_digests and not is_tombstone(record):  # only a tombstone may be gone already
+                self._remove(record)
+            elif (data := backend.get(_KEY, record)) is not None:
+                read_bytes += len(data)
+                self._digests.append(record_digest(record, data))
+                self._remove(record)
+            if revision < kept_tombstones:
+                record = revision + TOMBSTONE_MARK
+                if (data := backend.get(_KEY, record)) is not None:
+                    read_bytes += len(data)
+                    self._remove_tombstone((record, data))
+        return position
 
-    def _remove_records(self, rows: list[Row]) -> None:
-        kept = self._keep.flags(rows)
-        if self._hash is not None:
-            self._hash.add(rows, kept)
-        if not self.leaves_keys:
-            self.leaves_keys = any(
-                flag and not is_tombstone(row[0]) for row, flag in zip(rows, kept, strict=True)
-            )
-        for (record, data), flag in zip(rows, kept, strict=True):
-            if not flag:
-                forget(self._backend, key_of(data), record[:REVISION_BYTES])
-                self._backend.delete(_KEY, record)
-                self._metrics.compacted_records += 1
+    def _remove_unlinked_tombstones(self) -> Iterator[bool]:
+        """Remove the tombstones that the compaction before has kept.
+
+        A store that was imported in the middle of a compaction has others: it has no link for a tombstone
+        whose put was gone already.
+        """
+        start = encode_main(max(self._previous, 0))
+        end = encode_main(self.revision if self._is_resumed else self._previous + 1)
+        for rows in record_pages(self._backend, start, end, self._rows_max):
+            for row in rows:
+                if is_tombstone(row[0]):
+                    self._remove_tombstone(row)
+            yield True
+
+    def _find_survivor(self) -> Iterator[bool]:
+        """Note for the hash whether anything is left up to the compacted revision."""
+        for rows in record_pages(self._backend, b"", self._end, self._rows_max):
+            for record, _ in rows:
+                self._hash.leaves_records = True
+                if not is_tombstone(record):
+                    self._hash.leaves_keys = True
+                    return
+            yield True
+
+    def _remove_tombstone(self, row: Row) -> None:
+        record, data = row
+        forget(self._backend, key_of(data), record[:REVISION_BYTES])
+        self._digests.append(record_digest(record, data))
+        self._remove(record)
+
+    def _remove(self, record: bytes) -> None:
+        self._backend.delete(_KEY, record)
+        self._metrics.compacted_records += 1
 
 
 class ReadHold:
@@ -129,6 +210,7 @@ class Compactor:
         revision: the oldest revision that readers may use, -1 if nothing was compacted.
         finished_revision: the revision of the last compaction that has removed its records.
         is_pending: whether `step` has work.
+        hashes: those of the last compactions.
         pauses: the number of snapshots that read the records. While there is one, `step` changes nothing.
     """
 
@@ -138,20 +220,17 @@ class Compactor:
         self.finished_revision = _stored_revision(backend, FINISHED)
         self.revision = max(_stored_revision(backend, SCHEDULED), self.finished_revision)
         self._waiting: list[Compaction] = []
-        # By revision, each with whether it can be compared with other members' hashes.
-        self._hashes: dict[int, tuple[HashKV, bool]] = {}
+        self.hashes = CompactionHashes()
         self._holds: set[ReadHold] = set()
         self.pauses = 0
         self.is_pending = self.revision > self.finished_revision
         if self.is_pending:  # it was interrupted
-            self._waiting.append(
-                Compaction(backend, self.revision, self.finished_revision, metrics, hashes=False)
-            )
+            self._add(self.revision, self.finished_revision, is_resumed=True)
 
     def schedule(self, revision: int) -> None:
         previous = self.revision
         assert revision > previous, f"compaction at {revision} after {previous}"
-        self._waiting.append(Compaction(self._backend, revision, previous, self._metrics, hashes=True))
+        self._add(revision, previous, is_resumed=False)
         self.revision = revision
         self.is_pending = True
         self._backend.put(Bucket.META, SCHEDULED, encode_revision(revision))
@@ -176,7 +255,7 @@ class Compactor:
             hold.release()
 
     def step(self, limit: int = 1000) -> bool:
-        """Check about `limit` records, none while the compaction is held; return whether work remains."""
+        """Read about `limit` rows, none while the compaction is held; return whether work remains."""
         if self.pauses:
             return self.is_pending
         if self._waiting and not self.is_held and not self._waiting[0].step(limit):
@@ -184,19 +263,18 @@ class Compactor:
             self.is_pending = bool(self._waiting)
         return self.is_pending
 
-    def hash_at(self, revision: int) -> HashKV | None:
-        """Return the hash that the compaction at exactly this revision has computed, if it is remembered."""
-        found = self._hashes.get(revision)
-        return None if found is None else found[0]
+    def hash_job(self, revision: int, rows_max: int) -> CompactionHashJob | None:
+        """Return a job for the hash of the compaction at exactly this revision, if there is one."""
+        wanted = self.hashes.find(revision)
+        if wanted is None:
+            return None
+        digests = self.hashes.digests_for(wanted)
+        return CompactionHashJob(self._backend, wanted, digests, self.hold(revision), rows_max)
 
-    @property
-    def hashes(self) -> list[HashKV]:
-        """The remembered hashes that can be compared with those of other members, oldest first.
-
-        Hashes of compactions that left no key are missing: a member that has not applied the compaction yet
-        computes another hash, because by etcd's rules it then includes the deleted records.
-        """
-        return [found for _, (found, is_comparable) in sorted(self._hashes.items()) if is_comparable]
+    def _add(self, revision: int, previous: int, *, is_resumed: bool) -> None:
+        self._waiting.append(
+            Compaction(self._backend, revision, previous, self._metrics, self.hashes, is_resumed=is_resumed)
+        )
 
     def _finish(self, compaction: Compaction) -> None:
         assert compaction.revision > self.finished_revision, (
@@ -204,10 +282,6 @@ class Compactor:
         )
         self.finished_revision = compaction.revision
         self._backend.put(Bucket.META, FINISHED, encode_revision(compaction.revision))
-        if compaction.result is not None:
-            self._hashes[compaction.revision] = compaction.result, compaction.leaves_keys
-            if len(self._hashes) > HASHES_MAX:
-                del self._hashes[min(self._hashes)]
 
 
 def _stored_revision(backend: Backend, name: bytes) -> int:

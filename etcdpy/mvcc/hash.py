@@ -50,16 +50,17 @@ def hash_bucket_name(bucket: Bucket) -> int:
     return value
 
 
+def joined(rows: list[Row]) -> bytes:
+    """Return the bytes of successive rows that a hash covers."""
+    return b"".join([part for row in rows for part in row])
+
+
 class KeepSet:
-    """The records needed to read at one revision: the newest one of each key, unless it is a tombstone.
+    """The records needed to read at one revision: the newest one of each key, unless it is a tombstone."""
 
-    With `with_tombstones` the set includes tombstones of exactly this revision, as compactions need it.
-    """
-
-    def __init__(self, rows: Backend, revision: int, *, with_tombstones: bool) -> None:
+    def __init__(self, rows: Backend, revision: int) -> None:
         self._rows = rows
         self._revision = revision
-        self._with_tombstones = with_tombstones
         self._position: bytes | None = b""  # of `search`
         self.is_empty = True
         """Known after `search`. If the set is empty, etcd includes every record in the hash."""
@@ -74,7 +75,7 @@ class KeepSet:
         ]
 
     def _keeps(self, record: bytes, newest: bytes | None) -> bool:
-        if is_tombstone(record) and not (self._with_tombstones and main_of(record) == self._revision):
+        if is_tombstone(record):
             return False
         if newest is None:
             # The record by which a restore raises the revision has no key and is never replaced.
@@ -92,11 +93,7 @@ class KeepSet:
 
     def _is_needed(self, newest: bytes) -> bool:
         entry = entry_at(self._rows, newest, self._revision)
-        if entry is None:
-            return False
-        if len(entry) != TOMBSTONE_BYTES:
-            return True
-        return self._with_tombstones and main_of(entry) == self._revision
+        return entry is not None and len(entry) != TOMBSTONE_BYTES
 
 
 class RecordHash:
@@ -112,12 +109,12 @@ class RecordHash:
         """Do a step of the work that comes before the first `add`. Return whether there is more of it."""
         return self._compact_revision > 0 and self._keep.search(rows_max)
 
-    def add(self, rows: list[Row], kept: list[bool] | None = None) -> None:
-        """Add the next records. `kept` has the flags of the keep set if they are known."""
+    def add(self, rows: list[Row]) -> None:
+        """Add the next records."""
         if rows[0][0] < self._compacted:
-            kept = kept or self._keep.flags(rows)
+            kept = self._keep.flags(rows)
             rows = [row for row, flag in zip(rows, kept, strict=True) if self._includes(row[0], flag)]
-        self.value = extend(self.value, b"".join([part for row in rows for part in row]))
+        self.value = extend(self.value, joined(rows))
 
     def _includes(self, record: bytes, kept: bool) -> bool:
         if record >= self._compacted:
@@ -162,7 +159,7 @@ class HashKVJob:
         self._revision = revision
         self._compact_revision = compact_revision
         self._hold = hold
-        self._records = RecordHash(compact_revision, KeepSet(backend, revision, with_tombstones=False))
+        self._records = RecordHash(compact_revision, KeepSet(backend, revision))
         self._position: bytes | None = b"" if revision > 0 else None  # there are no records up to revision 0
         self._end = encode_main(max(revision, 0) + 1)
 
@@ -207,6 +204,5 @@ class HashAllJob:
                 if bucket is Bucket.META:
                     rows = [row for row in rows if row[0] not in _NOT_HASHED]
                 for start in range(0, len(rows), STEP_ROWS):
-                    some = rows[start : start + STEP_ROWS]
-                    self.result = extend(self.result, b"".join([part for row in some for part in row]))
+                    self.result = extend(self.result, joined(rows[start : start + STEP_ROWS]))
                     yield start

@@ -141,6 +141,12 @@ def link(backend: Backend, revision: bytes, replaced: bytes, depth: int) -> None
     backend.put(_LINKS, revision, row)
 
 
+def replaced_record(row: bytes) -> bytes:
+    """Return the key in KEY of the record that a row of LINKS leads to."""
+    is_tombstone = len(row) == TOMBSTONE_BYTES or len(row) == TOMBSTONE_BYTES + REVISION_BYTES
+    return row[: TOMBSTONE_BYTES if is_tombstone else REVISION_BYTES]
+
+
 def depth_of(rows: Rows, entry: bytes) -> int:
     """Return the number of known revisions that a key had up to and including this entry."""
     if len(entry) != TOMBSTONE_BYTES:

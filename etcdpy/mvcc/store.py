@@ -33,6 +33,7 @@ from etcdpy.mvcc.metrics import StoreMetrics
 from etcdpy.mvcc.range_cache import RangeCache
 from etcdpy.mvcc.range_count import PageCounts
 from etcdpy.mvcc.range_reader import RangeReader, RangeResult
+from etcdpy.mvcc.record_pages import record_pages
 from etcdpy.mvcc.records import DELETE, PUT, REVISION_BYTES, Event, encode_main, is_tombstone, key_of, main_of
 from etcdpy.mvcc.txn import WriteTxn
 from etcdpy.mvcc.values import Values
@@ -43,9 +44,7 @@ _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
 _ATTACHMENTS: Final = Bucket.ATTACHMENTS.value
 _CREATE_REVISION_TAG: Final = b"\x10"
-_RECORD_PAGE_ROWS_MIN: Final = 16
 _RECORD_PAGE_ROWS_MAX: Final = 256
-_RECORD_PAGE_BYTES: Final = 2 * 1024 * 1024
 # Rows that a delete reads ahead.
 PAGE_ROWS: Final = 256
 
@@ -73,7 +72,7 @@ class Store:
         self.metrics = StoreMetrics() if metrics is None else metrics
         self.compactor = Compactor(backend, self.metrics)
         self.compact_revision = self.compactor.revision
-        migrate_history(backend, self.compact_revision)
+        migrate_history(backend, self.compactor.finished_revision)
         last = backend.last(_KEY)
         self.revision = max(1, self.compact_revision, 0 if last is None else main_of(last[0]))
         self._values = Values(backend)
@@ -270,14 +269,8 @@ class Store:
                 yield Event(PUT, key, kv, main, kv.startswith(created_now, key_end), 0, None)
 
     def _paged_records(self, start: bytes, end: bytes) -> Iterator[Row]:
-        """Yield records in order. A page has fewer rows if the values of the one before were large."""
-        position: bytes | None = start
-        size = _RECORD_PAGE_ROWS_MIN
-        while position is not None:
-            rows, position = self.backend.page(_KEY, position, end, min(size, self.rows_max))
+        for rows in record_pages(self.backend, start, end, min(_RECORD_PAGE_ROWS_MAX, self.rows_max)):
             yield from rows
-            page_bytes = sum([len(row[1]) for row in rows])
-            size = max(1, min(4 * size, _RECORD_PAGE_ROWS_MAX, size * _RECORD_PAGE_BYTES // (page_bytes + 1)))
 
     def attached_leases(self) -> Iterator[tuple[int, bytes]]:
         """Yield all (lease, key) pairs of live keys."""
@@ -295,9 +288,8 @@ class Store:
         self.compact_revision = revision
 
     def hash_kv(self, revision: int = 0) -> HashKV:
-        """Compute HashKV at once; `hash_kv_job` does the same in steps."""
-        remembered = self.compactor.hash_at(revision)
-        return run_job(self.hash_kv_job(revision)) if remembered is None else remembered
+        """Compute HashKV at once. At the revision of a recent compaction, it is the hash of that."""
+        return run_job(self.compactor.hash_job(revision, self.rows_max) or self.hash_kv_job(revision))
 
     def hash_kv_job(self, revision: int) -> HashKVJob:
         """Return a job that computes HashKV at a revision (0: the current one). Close it after use.

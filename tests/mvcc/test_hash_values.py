@@ -51,8 +51,8 @@ def test_hash_after_a_compaction_at_a_deletion(history: "Disk", limit: int) -> N
 def test_hash_during_a_compaction_equals_the_one_after_it(history: "Disk") -> None:
     history.store.compact(4)
     assert history.store.hash_kv(5).hash == AFTER_COMPACTION_AT_4
-    history.store.compactor.step(1)
-    assert history.store.hash_kv(5).hash == AFTER_COMPACTION_AT_4
+    while history.store.compactor.step(1):
+        assert history.store.hash_kv(5).hash == AFTER_COMPACTION_AT_4
 
 
 def test_hash_of_a_compaction_without_remaining_keys_is_not_compared(disk: "Disk") -> None:
@@ -64,7 +64,7 @@ def test_hash_of_a_compaction_without_remaining_keys_is_not_compared(disk: "Disk
     remembered = disk.store.hash_kv(3)
     assert (computed.compact_revision, computed.revision) == remembered[1:]
     assert computed.hash != remembered.hash, "etcd has both values"
-    assert [found.revision for found in disk.store.compactor.hashes] == [2]
+    assert disk.store.compactor.hashes.comparable_revisions == [2]
 
 
 def test_compaction_hash_is_remembered_until_restart(history: "Disk") -> None:
@@ -103,7 +103,8 @@ def test_hash_with_an_empty_keep_set_includes_all_records(disk: "Disk") -> None:
     everything = disk.store.hash_kv(4).hash
     disk.store.compact(3)
     assert disk.store.hash_kv(4).hash == everything
-    disk.store.compactor.step(1)
+    while disk.store.compactor.step(1):
+        pass
     assert disk.store.hash_kv(4).hash != everything
 
 

@@ -10,11 +10,12 @@ from etcdpy.server.background.auto_compaction import AutoCompactor
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.backend import BackendError
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Timer
     from etcdpy.server.proposals import Result
 
-# A compaction pauses while more operations than this wait to be written: clients' writes come first.
+# With more operations than this waiting to be written, a compaction waits for a flush before its next step.
 COMPACTION_OPERATIONS_MAX = 10_000
 # A compaction waits this long for reads that still need what it removes; then they fail. Otherwise a client
 # that stops reading would keep the database growing.
@@ -73,23 +74,31 @@ class Compactions:
         config, state, began = member.config, member.state, member.clock()
         if self._started_at is None:
             self._started_at = began
-        is_disk_behind = state.backend.pending_operations > COMPACTION_OPERATIONS_MAX
         if state.store.compactor.pauses:
             return False  # the next tick tries again
-        if state.applier.is_busy or is_disk_behind or self._waits_for_reads(began):
+        if state.applier.is_busy or self._waits_for_reads(began):
             return False
         has_more = state.store.compactor.step(min(config.compaction_batch_limit, member.scheduler.rows_max))
-        state.store.metrics.compaction_pauses_ms.observe(1000 * (member.clock() - began))
+        took_s = member.clock() - began
+        state.store.metrics.compaction_pauses_ms.observe(1000 * took_s)
         if has_more:
             self._is_sleeping = True
-            self._timer.call_later(config.compaction_sleep_interval_s, self._end_sleep)
+            self._timer.call_later(config.compaction_sleep_interval_s or took_s, self._end_sleep)
         else:
             self._finish(self._started_at)
         return False
 
     def _end_sleep(self) -> None:
+        backend = self._member.state.backend
+        if backend.pending_operations > COMPACTION_OPERATIONS_MAX and not self._member.is_stopped:
+            backend.flush(self._continue)
+        else:
+            self._continue(None)
+
+    def _continue(self, error: BackendError | None) -> None:
         self._is_sleeping = False
-        self.resume()
+        if error is None:  # otherwise the member ends, or a snapshot replaces the store
+            self.resume()
 
     def _finish(self, started_at: float) -> None:
         metrics, now = self._member.state.store.metrics, self._member.clock()

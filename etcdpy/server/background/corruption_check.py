@@ -4,8 +4,8 @@ There are three checks, as in etcd:
 
 - `--corrupt-check-time`: the leader periodically hashes all keys at a revision and compares the hash with
   those of the other members at the same revision.
-- Feature gate CompactHashCheck: the leader compares the hashes that are computed during compactions. All
-  members compact at the same revisions, so this costs nothing.
+- Feature gate CompactHashCheck: the leader compares the hashes of compactions, because all members compact at
+  the same revisions. Each member computes such a hash once, when it is first requested.
 - Feature gate InitialCorruptCheck: a member with data compares its hash before it starts. If it differs, the
   member does not start.
 
@@ -26,8 +26,6 @@ if TYPE_CHECKING:
     from etcdpy.mvcc import HashKV
     from etcdpy.server.background.hashing import Hashing
     from etcdpy.server.member import Member
-
-CHECKED_REVISIONS_MAX = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +90,7 @@ class CorruptionMonitor:
         )
         self._due_at = self._compact_due_at = 0.0
         self._is_checking = False
-        self._checked_revisions: list[int] = []
+        self._checked_revision = 0  # of the newest compaction whose check had a result
 
     def tick(self, now: float) -> None:
         """Start the check that is due. Called once in a heartbeat interval."""
@@ -150,39 +148,61 @@ class CorruptionMonitor:
     # Check of the hashes from compactions.
 
     def _check_compactions(self) -> None:
-        remembered = [
-            found
-            for found in self._member.state.store.compactor.hashes
-            if found.revision not in self._checked_revisions
-        ]
-        if remembered:
-            newest = max(remembered, key=lambda found: found.revision)
-            self._is_checking = True
-            self._peers.fetch_hashes(newest.revision, lambda hashes: self._compare_compaction(newest, hashes))
+        revisions = self._member.state.store.compactor.hashes.comparable_revisions
+        self._check_newest([revision for revision in revisions if revision > self._checked_revision])
 
-    def _compare_compaction(self, ours: HashKV, hashes: Mapping[int, PeerHash | None]) -> None:
-        self._is_checking = False
+    def _check_newest(self, revisions: list[int]) -> None:
+        """Compare the last of these compactions. If a member has no hash of it, try the one before."""
+        self._is_checking = bool(revisions) and self._member.is_leader
+        if not self._is_checking:
+            return
+
+        def hashed(ours: HashKV | None, error: Exception | None) -> None:
+            if ours is None:
+                self._is_checking = False
+                self._member.log.warn("failed to hash the keys", error=error)
+            else:
+                self._peers.fetch_hashes(ours.revision, lambda hashes: answered(ours, hashes))
+
+        def answered(ours: HashKV, hashes: Mapping[int, PeerHash | None]) -> None:
+            self._check_newest([] if self._compare_compaction(ours, hashes) else revisions[:-1])
+
+        self._hashing.hash_kv(revisions[-1], hashed)
+
+    def _compare_compaction(self, ours: HashKV, hashes: Mapping[int, PeerHash | None]) -> bool:
+        """Raise alarms for the members that differ. Return whether any differs, or all were compared."""
         comparable = {
             member_id: theirs.hash
             for member_id, theirs in hashes.items()
             if theirs is not None and theirs.compact_revision == ours.compact_revision
         }
-        if len(comparable) == len(hashes):
-            self._checked_revisions = [*self._checked_revisions, ours.revision][-CHECKED_REVISIONS_MAX:]
         by_hash: dict[int, list[int]] = {ours.hash: [self._member.member_id]}
         for member_id, digest in sorted(comparable.items()):
             by_hash.setdefault(digest, []).append(member_id)
-        if len(by_hash) == 1:
-            return
-        quorum = (len(hashes) + 1) // 2 + 1
+        if len(by_hash) > 1:
+            self._raise_alarms(by_hash, len(hashes) + 1, ours.revision)
+            self._checked_revision = ours.revision
+            return True
+        log = self._member.log
+        fields = {"number-of-peers-checked": len(comparable), "revision": ours.revision}
+        if len(comparable) < len(hashes):
+            log.warn("skipped revision in compaction hash check; was not able to check all peers", **fields)
+            return False
+        log.info("successfully checked hash on whole cluster", **fields)
+        self._checked_revision = ours.revision
+        return True
+
+    def _raise_alarms(self, by_hash: Mapping[int, list[int]], members: int, revision: int) -> None:
+        """Raise an alarm for each member whose hash is not that of the majority."""
+        quorum = members // 2 + 1
         majority = next((digest for digest, ids in by_hash.items() if len(ids) >= quorum), None)
         if majority is None:
             # Without a majority, it is unknown which members are corrupt.
-            self._raise_alarm(0, ours.revision)
+            self._raise_alarm(0, revision)
             return
         for digest, ids in by_hash.items():
             for member_id in ids if digest != majority else ():
-                self._raise_alarm(member_id, ours.revision)
+                self._raise_alarm(member_id, revision)
 
     def _raise_alarm(self, member_id: int, revision: int) -> None:
         self._member.log.error("found hash mismatch", **{"peer-id": f"{member_id:x}", "revision": revision})

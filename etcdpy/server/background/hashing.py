@@ -41,14 +41,25 @@ class Hashing:
         self._job = member.scheduler.job("hashes", self._step, self._waiting.__len__)
 
     def hash_kv(self, revision: int, done: Callable[[HashKV | None, Exception | None], None]) -> None:
-        """Compute HashKV at a revision, or at the current one if it is 0."""
+        """Compute HashKV at a revision, or at the current one if it is 0.
+
+        At the revision of a recent compaction, it is the hash of that compaction, as in etcd.
+        """
         store = self._member.state.store
-        remembered = store.compactor.hash_at(revision)
-        if remembered is not None:
-            done(remembered, None)
+        compactor = store.compactor
+        known = compactor.hashes.known(revision)
+        if known is not None:
+            done(known, None)
             return
-        revision = revision or store.revision
-        self._add(_Request(("HashKV", revision), store, lambda: store.hash_kv_job(revision)), done)
+        computed_at = revision or store.revision
+        is_compaction = compactor.hashes.find(revision) is not None
+
+        def start() -> HashJob[HashKV]:
+            # The hash of a compaction may have been dropped while the request has waited.
+            job = compactor.hash_job(revision, store.rows_max) if is_compaction else None
+            return job or store.hash_kv_job(computed_at)
+
+        self._add(_Request(("compaction" if is_compaction else "HashKV", computed_at), store, start), done)
 
     def hash(self, done: Callable[[int | None, Exception | None], None]) -> None:
         """Flush the backend, then hash all of its data that snapshots contain."""

@@ -107,7 +107,7 @@ class MemoryBackend:
     path = Path("/member/snap/db")
     pending_operations = open_operations = 0
     # Constant, because every read sees all data.
-    open_batch = flushed_batches = 0
+    flushed_batches = 0
 
     def __init__(
         self,
@@ -182,11 +182,6 @@ class MemoryBackend:
     ) -> tuple[list[Row], bytes | None]:
         rows = next(self.pieces(bucket, start, end, rows_max), [])
         return rows, rows[-1][0] + AFTER if len(rows) == rows_max else None
-
-    def stored_pieces(
-        self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
-    ) -> Iterator[list[Row]]:
-        return self.pieces(bucket, start, end, first_rows)
 
     def value_page(
         self, bucket: int, start: bytes, end: bytes | None, rows_max: int

@@ -158,8 +158,8 @@ class HistoryOperator(Operator):
         """Compute HashKV at a random revision and compare it with the other members' hashes."""
         store = process.member.state.store
         revision = self._rng.randint(max(store.compact_revision, 1), store.revision)
-        remembered = store.compactor.hash_at(revision)
-        if remembered is not None and remembered not in store.compactor.hashes:
+        compacted = store.compactor.hashes.find(revision)
+        if compacted is not None and not compacted.leaves_keys:
             return  # it cannot be compared with other members
         if store.compactor.is_pending and not store.range(b"\0", b"\0", revision=revision).count:
             # In etcd, the hash of a revision without keys covers everything that is not removed yet.

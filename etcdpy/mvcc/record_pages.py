@@ -1,0 +1,26 @@
+"""Reads the records of the KEY bucket in pages that are limited in rows and in bytes."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from etcdpy.backend import Backend, Bucket
+from etcdpy.mvcc.key_index import Row
+
+_KEY: Final = Bucket.KEY.value
+
+FIRST_PAGE_ROWS: Final = 16
+PAGE_BYTES: Final = 2 * 1024 * 1024
+
+
+def record_pages(backend: Backend, start: bytes, end: bytes, rows_max: int) -> Iterator[list[Row]]:
+    """Yield the records of [start, end) in order. Writes may come between two pages, which may be empty.
+
+    A page has fewer rows if the values of the one before were large.
+    """
+    position: bytes | None = start
+    size = FIRST_PAGE_ROWS
+    while position is not None:
+        rows, position = backend.page(_KEY, position, end, min(size, rows_max))
+        yield rows
+        page_bytes = sum([len(row[1]) for row in rows])
+        size = max(1, min(4 * size, rows_max, size * PAGE_BYTES // (page_bytes + 1)))
