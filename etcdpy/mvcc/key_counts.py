@@ -6,7 +6,8 @@ Everything runs on one thread, so reading a million keys for a page of five hund
 The key space is divided into segments, and the number of live keys is stored for each: in memory in two
 lists, in the bucket COUNTS under the first key of the segment. A put that creates a key and a delete change
 one number. `RangeCount` adds up the segments inside a range and reads only the two at its ends. A segment
-that grows too large is split; an empty one is joined to the one before it.
+that grows too large is split; an empty one is joined to the one before it. Memory also has the sum of each
+*group* of successive segments, so that a range of 100,000 segments is added up from some hundred numbers.
 
 A segment may have any number of tombstones, so the search for its middle is spread over the puts that create
 keys in it. The borders of segments therefore differ between members, whose compactions differ. Sums do not.
@@ -26,6 +27,8 @@ _COUNTS: Final = Bucket.COUNTS.value
 SEGMENT_KEYS_MAX: Final = 2048
 # Each new key of a segment that is too large continues the search for its middle by this share of its size.
 SEARCH_STEPS: Final = 64
+# A group has this share of `segment_keys_max` as segments: 256.
+GROUP_DIVISOR: Final = 8
 
 # Stands before the start of a segment in the bucket, because the first segment starts at the empty key.
 _PREFIX: Final = b"\x00"
@@ -53,7 +56,7 @@ class KeyCounts:
         self._segment_keys_max = segment_keys_max
         self._starts: list[bytes] = []
         self._counts: list[int] = []
-        self._other_view: tuple[list[bytes], list[int]] = [], []
+        self._other_view: tuple[list[bytes], list[int], list[int]] = [], [], []
         self._searches: dict[bytes, _Search] = {}  # by the start of their segments
         for row, data in backend.items(_COUNTS):
             if len(data) != _COUNT_BYTES:
@@ -62,10 +65,12 @@ class KeyCounts:
             self._counts.append(int.from_bytes(data, "big"))
         if not self._starts:
             self._build()
+        self._group_segments = size = max(segment_keys_max // GROUP_DIVISOR, 2)
+        self._sums = [sum(self._counts[first : first + size]) for first in range(0, self.segments, size)]
 
     @property
     def total(self) -> int:
-        return sum(self._counts)
+        return sum(self._sums)
 
     @property
     def segments(self) -> int:
@@ -73,18 +78,19 @@ class KeyCounts:
 
     def begin_staging(self) -> None:
         """Keep the present counts as a second view (`Store.begin_staging`)."""
-        self._other_view = list(self._starts), list(self._counts)
+        self._other_view = list(self._starts), list(self._counts), list(self._sums)
 
     def switch_view(self) -> None:
         """Continue with the other view."""
-        starts, counts = self._other_view
-        self._other_view = self._starts, self._counts
-        self._starts, self._counts = starts, counts
+        current = self._starts, self._counts, self._sums
+        self._starts, self._counts, self._sums = self._other_view
+        self._other_view = current
 
     def add(self, key: bytes) -> None:
         """Count a key that was created. It has to be in the index already."""
         segment = bisect_right(self._starts, key) - 1
         self._counts[segment] += 1
+        self._sums[segment // self._group_segments] += 1
         self._store(segment)
         if self._searches:
             self._correct_search(segment, key, 1)
@@ -95,6 +101,7 @@ class KeyCounts:
         """Discount a key that was deleted."""
         segment = bisect_right(self._starts, key) - 1
         self._counts[segment] -= 1
+        self._sums[segment // self._group_segments] -= 1
         assert self._counts[segment] >= 0, (
             f"segment {segment} of {self.segments} has {self._counts[segment]} keys"
         )
@@ -104,6 +111,9 @@ class KeyCounts:
             self._searches.pop(self._starts[segment], None)
             self._backend.delete(_COUNTS, _PREFIX + self._starts[segment])
             del self._starts[segment], self._counts[segment]
+            size = self._group_segments
+            for group in range(segment // size + 1, self.segments // size + 1):
+                self._move_to(group, -self._counts[group * size - 1])
         else:
             self._store(segment)
 
@@ -117,7 +127,18 @@ class KeyCounts:
         after = len(starts) if end is None else bisect_right(starts, end) - 1
         if first >= after:
             return 0, start, start
-        return sum(self._counts[first:after]), starts[first], self._end(after - 1)
+        return self._keys_before(after) - self._keys_before(first), starts[first], self._end(after - 1)
+
+    def _keys_before(self, segment: int) -> int:
+        group = segment // self._group_segments
+        return sum(self._sums[:group]) + sum(self._counts[group * self._group_segments : segment])
+
+    def _move_to(self, group: int, keys: int) -> None:
+        """Move keys to a group from the one before it, because the segments have shifted by one place."""
+        if group == len(self._sums):
+            self._sums.append(0)
+        self._sums[group - 1] -= keys
+        self._sums[group] += keys
 
     def _end(self, segment: int) -> bytes | None:
         return self._starts[segment + 1] if segment + 1 < self.segments else None
@@ -153,6 +174,9 @@ class KeyCounts:
         assert 0 < keys_before < keys, f"{keys_before} of the {keys} keys of a segment are before its middle"
         self._starts.insert(segment + 1, key)
         self._counts[segment : segment + 1] = [keys_before, keys - keys_before]
+        size = self._group_segments
+        for group in range(segment // size + 1, (self.segments - 1) // size + 1):
+            self._move_to(group, self._counts[group * size])
         self._store(segment)
         self._store(segment + 1)
 
@@ -167,6 +191,6 @@ class KeyCounts:
                     self._starts.append(key)
                     self._counts.append(0)
                 self._counts[-1] += 1
-        if self.total:
+        if self._counts[0]:
             for segment in range(self.segments):
                 self._store(segment)
