@@ -1,16 +1,17 @@
-"""Measures a store of ten million keys: time to start, memory, and the rate of puts.
+"""Measures a large store beside a small one: start, memory, gets, puts, a page of a list, and compactions.
 
-    python -m benchmarks.large_store prepare --directory D [--keys 10000000]
+    python -m benchmarks.large_store prepare --directory D [--keys 10000000] [--value-bytes 100]
     python -m benchmarks.large_store measure --directory D [--keys 10000000] [--save large_store]
 
-`prepare` writes a snapshot file and restores it for both servers (see `store_files`). For ten million keys,
-this takes some minutes and 9 GB of disk. `measure` can be repeated on the same files, because it only adds
-versions and new keys.
+`prepare` creates the same store for both servers (see `store_files`). For ten million keys, this takes some
+minutes and 9 GB of disk. `--keys 100000000 --value-bytes 16 --kinds etcdpy` needs 15 GB. `measure` can be
+repeated on the same files, because it only adds versions and new keys.
 
-The start ends with the response to the first linearizable read. Resident memory does not include pages of
-files, which the kernel can reclaim at any time. 100 clients put new keys and existing keys, randomly
-distributed over all keys. The same puts run alternately on an almost empty store; the result contains the
-ratio of the medians.
+The file is read into the page cache first. The start ends with the response to the first linearizable read.
+Resident memory does not include pages of files, which the kernel can reclaim at any time. 100 clients get
+keys, and put new and existing keys, randomly distributed over all keys. The same calls run alternately on an
+almost empty store; the result contains the ratio of the medians. The exit code is 1 if etcdpy needs more than
+2 s for a start or more than 300 MiB.
 """
 
 from __future__ import annotations
@@ -21,19 +22,38 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from random import Random
 from statistics import median
+from typing import Any
 
+from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client
 from tests.support.programs import candidate_kind, reference_kind
 from tests.support.server import Server
 
-from .store_files import FLAGS, PREFIX, READY_SECONDS_MAX, STRIDE, key, restore_snapshot, write_snapshot
-from .tools import machine, memory_bytes, report, run_loadgen
+from .incidents.scene import prefix_range
+from .store_files import (
+    FLAGS,
+    PREFIX,
+    READY_SECONDS_MAX,
+    STRIDE,
+    build_store,
+    database_of,
+    key,
+    restore_snapshot,
+    write_snapshot,
+)
+from .tools import RUN_SECONDS_MAX, machine, memory_bytes, report, run_loadgen
 
-PUTS = 60_000
-SMALL_KEYS = 10_000
-KEY_KINDS = ("new", "present")
-RATES = [f"{kind}_{size}" for kind in KEY_KINDS for size in ("small", "large")]
+CALLS = 60_000
+SMALL_KEYS, KEYS_MAX = 10_000, 500_000_000
+# `loadgen` shuffles its keys in memory, so it gets about so many of them, at equal distances.
+DRAWN_KEYS = 1_000_000
+CALL_KINDS = ("new", "present", "get")
+RATES = [f"{kind}_{size}" for kind in CALL_KINDS for size in ("small", "large")]
+PAGE_KEYS, PAGES = 500, 200
+COMPACTED_REVISIONS = 300
+START_S_MAX, MEMORY_MIB_MAX = 2.0, 300
 
 
 def start_seconds(server: Server, keys: int) -> float:
@@ -51,60 +71,117 @@ def start_seconds(server: Server, keys: int) -> float:
     return took
 
 
-def put_rate(server: Server, keys: int, **settings: int) -> float:
-    """Return the number of puts per second."""
-    load: dict[str, int | str] = {"count": PUTS, "callers": 100, "connections": 10, "value": 100}
-    load |= {"prefix": PREFIX, "stride": STRIDE, "keys": keys}
-    return run_loadgen(server.endpoint, "put", **load, **settings).rate
+def call_rate(server: Server, operation: str, keys: int, **settings: int) -> float:
+    """Return the number of calls per second."""
+    distance = max(keys // DRAWN_KEYS, 1)
+    load: dict[str, int | str] = {"count": CALLS, "callers": 100, "connections": 10, "value": 100}
+    load |= {"prefix": PREFIX, "stride": STRIDE * distance, "keys": keys // distance}
+    return run_loadgen(server.endpoint, operation, **load, **settings).rate
 
 
-def put_rates(small: Server, large: Server, keys: int, rounds: int) -> dict[str, object]:
-    """Return the rates of puts of new and of existing keys, alternately on both stores.
+def call_rates(small: Server, large: Server, keys: int, rounds: int) -> dict[str, object]:
+    """Return the rates of puts of new and of existing keys, and of gets, alternately on both stores.
 
     The first round is a warm-up.
     """
-    fill: dict[str, int | str] = {"count": SMALL_KEYS, "keys": SMALL_KEYS, "callers": 100}
-    run_loadgen(small.endpoint, "fill", stride=STRIDE, value=100, prefix=PREFIX, **fill)
     rates: dict[str, list[float]] = {name: [] for name in RATES}
     for number in range(rounds + 1):
-        skip = number * PUTS
+        skip = number * CALLS
         measured = {
-            "new_small": put_rate(small, PUTS, offset=1 + skip * STRIDE),
-            "new_large": put_rate(large, keys, offset=1, skip=skip),
-            "present_small": put_rate(small, SMALL_KEYS),
-            "present_large": put_rate(large, keys, skip=skip),
+            "new_small": call_rate(small, "put", CALLS, offset=1 + skip * STRIDE),
+            "new_large": call_rate(large, "put", keys, offset=1, skip=skip),
+            "present_small": call_rate(small, "put", SMALL_KEYS),
+            "present_large": call_rate(large, "put", keys, skip=skip),
+            "get_small": call_rate(small, "get", SMALL_KEYS),
+            "get_large": call_rate(large, "get", keys, skip=skip + DRAWN_KEYS // 2),
         }
         for name, rate in measured.items() if number else ():
             rates[name].append(rate)
-    ratios = {name: median(rates[f"{name}_large"]) / median(rates[f"{name}_small"]) for name in KEY_KINDS}
+    ratios = {name: median(rates[f"{name}_large"]) / median(rates[f"{name}_small"]) for name in CALL_KINDS}
     return {
-        "puts_per_s": {name: [round(rate) for rate in found] for name, found in rates.items()},
+        "calls_per_s": {name: [round(rate) for rate in found] for name, found in rates.items()},
         "ratio": {name: round(ratio, 2) for name, ratio in ratios.items()},
     }
 
 
-def measure(server: Server, keys: int, rounds: int, put_rounds: int) -> dict[str, object]:
-    result: dict[str, object] = {}
+def page_ms(server: Server, keys: int) -> float:
+    """Return the median time for the first page of a list from a random key to the end, with its count."""
+    rng, took = Random(1), []
+    with Client(server.endpoint) as client:
+        for _ in range(PAGES):
+            start = key(rng.randrange(keys // 2))
+            began = time.monotonic()
+            client.range(start, prefix_range(PREFIX)["range_end"], limit=PAGE_KEYS)
+            took.append(time.monotonic() - began)
+    return round(1000 * median(took), 2)
+
+
+def compaction_seconds(server: Server, keys: int) -> dict[str, float]:
+    """Return the time of a physical compaction of all puts so far, and of one of a few hundred more."""
+    rng, took = Random(2), {}
+    with Client(server.endpoint) as client:
+        for name, puts in (("all_puts", 1), ("few_puts", COMPACTED_REVISIONS)):
+            for _ in range(puts):
+                client.put(key(rng.randrange(keys)), b"v")
+            request, began = pb.CompactionRequest(revision=client.revision(), physical=True), time.monotonic()
+            client.call(request, RUN_SECONDS_MAX)
+            took[name] = round(time.monotonic() - began, 3)
+    return took
+
+
+def read_into_cache(path: Path) -> None:
+    with path.open("rb", buffering=0) as file:
+        while file.read(1 << 22):
+            pass
+
+
+def measure(server: Server, keys: int, rounds: int, put_rounds: int) -> dict[str, Any]:
+    result: dict[str, Any] = {"file_mib": database_of(server).stat().st_size >> 20}
+    read_into_cache(database_of(server))
     for name, end in (("start_s", server.stop), ("start_after_kill_s", server.kill)):
         starts = []
         for _ in range(rounds):
             starts.append(round(start_seconds(server, keys), 3))
             end()
         result[name] = starts
-    server.start()
-    with Client(server.endpoint) as client:
-        client.range(key(1))
+    start_seconds(server, keys)
     result["memory_idle_mib"] = memory_mib(server)
     with (
         tempfile.TemporaryDirectory(prefix="etcdpy-bench-", dir=server.directory.parent) as directory,
         Server(server.kind, Path(directory), FLAGS) as small,
     ):
-        result |= put_rates(small, server, keys, put_rounds)
-    result["memory_after_puts_mib"] = memory_mib(server)
-    server.kill()
-    result["start_after_puts_and_kill_s"] = round(start_seconds(server, keys), 3)
+        fill: dict[str, int | str] = {"count": SMALL_KEYS, "keys": SMALL_KEYS, "callers": 100}
+        run_loadgen(small.endpoint, "fill", stride=STRIDE, value=100, prefix=PREFIX, **fill)
+        result["page_ms"] = {"small": page_ms(small, SMALL_KEYS), "large": page_ms(server, keys)}
+        result |= call_rates(small, server, keys, put_rounds)
+        result["memory_after_puts_mib"] = memory_mib(server)
+        server.kill()
+        result["start_after_puts_and_kill_s"] = round(start_seconds(server, keys), 3)
+        result["compaction_s"] = {
+            "small": compaction_seconds(small, SMALL_KEYS),
+            "large": compaction_seconds(server, keys),
+        }
+    result["memory_after_compaction_mib"] = memory_mib(server)
     server.stop()
     return result
+
+
+def is_within_limits(result: dict[str, Any]) -> bool:
+    starts = [*result["start_s"], *result["start_after_kill_s"], result["start_after_puts_and_kill_s"]]
+    memory = [figures["own"] for name, figures in result.items() if name.startswith("memory_")]
+    return max(starts) <= START_S_MAX and max(memory) <= MEMORY_MIB_MAX
+
+
+def prepare(kind_name: str, directory: Path, keys: int, value_bytes: int) -> None:
+    server = prepared_server(kind_name, directory)
+    if kind_name != "etcd":
+        build_store(server.kind, server.directory, keys, value_bytes)
+        return
+    directory.mkdir(parents=True, exist_ok=True)
+    snapshot = directory / "s.db"
+    write_snapshot(snapshot, keys, 1, value_bytes)
+    restore_snapshot(server.kind, snapshot, server.directory)
+    snapshot.unlink()
 
 
 def memory_mib(server: Server) -> dict[str, float]:
@@ -124,6 +201,7 @@ def main() -> int:
     parser.add_argument("step", choices=("prepare", "measure"))
     parser.add_argument("--directory", type=Path, required=True)
     parser.add_argument("--keys", type=int, default=10_000_000)
+    parser.add_argument("--value-bytes", type=int, default=100, help="of the prepared keys")
     parser.add_argument("--kinds", default="etcdpy,etcd")
     parser.add_argument(
         "--rounds", type=int, default=3, help="number of starts after a stop and after a kill"
@@ -131,15 +209,14 @@ def main() -> int:
     parser.add_argument("--put-rounds", type=int, default=3)
     parser.add_argument("--save", metavar="NAME")
     options = parser.parse_args()
-    snapshot = options.directory / "s.db"
+    if not SMALL_KEYS <= options.keys <= KEYS_MAX or options.value_bytes < 1:
+        parser.error(f"--keys must be from {SMALL_KEYS} to {KEYS_MAX}, and --value-bytes at least 1")
+    options.directory = options.directory.resolve()
     if options.step == "prepare":
-        if not snapshot.exists():
-            write_snapshot(snapshot, options.keys, 1, 100)
         for name in options.kinds.split(","):
-            kind = reference_kind() if name == "etcd" else candidate_kind(name)
-            restore_snapshot(kind, snapshot, options.directory / kind.name)
+            prepare(name, options.directory, options.keys, options.value_bytes)
         return 0
-    result: dict[str, object] = {"machine": machine(), "keys": options.keys}
+    result: dict[str, Any] = {"machine": machine(), "keys": options.keys}
     for name in options.kinds.split(","):
         server = prepared_server(name, options.directory)
         try:
@@ -148,7 +225,8 @@ def main() -> int:
             server.kill()
         print(json.dumps({name: result[name]}), file=sys.stderr, flush=True)
     report(result, options.save)
-    return 0
+    ours = [result[name] for name in options.kinds.split(",") if name != "etcd"]
+    return 0 if all(map(is_within_limits, ours)) else 1
 
 
 if __name__ == "__main__":

@@ -50,7 +50,11 @@ class IndirectCluster(MixedCluster):
 
 
 class Scene:
-    """Three members of one kind. Closing `resources` ends everything that an incident has started."""
+    """Three members of one kind. Closing `resources` ends everything that an incident has started.
+
+    Attributes:
+        prepared: figures that were measured while the cluster was prepared.
+    """
 
     cluster: Any
 
@@ -58,6 +62,7 @@ class Scene:
         self.directory = directory
         self.resources = resources
         self.kinds = [kind] * MEMBERS
+        self.prepared: Figures = {}
         self._scale = scale
         self._token = ""
 
