@@ -24,3 +24,29 @@ def test_a_follower_gets_a_snapshot_only_if_its_entries_were_removed(max_wals, g
     cluster.run_until(lambda: follower.member.applied_index == leader.member.applied_index)
     assert follower.backend.digest == leader.backend.digest
     assert (follower.member.state is not state) == gets_snapshot
+
+
+def test_a_member_whose_attributes_arrive_in_a_snapshot_does_not_wait_for_their_entry():
+    """A new member serves clients only when they are published."""
+    cluster = ThreeMembers(rows_max=16, snapshot_count=20, max_wals=1, pre_vote=True)
+    leader = cluster.elect()
+    follower, _ = cluster.others(leader)
+    cluster.run_for(1)
+    state, publishing = follower.member.state, follower.member.background.publishing
+    publishing.is_published = False
+    publishing.maybe_publish()
+    follower.run_pending()
+    cluster.frozen = follower
+    cluster.run_for(0.2)
+    cluster.disconnect(follower, *cluster.others(follower))
+    for number in range(100):
+        leader.member.propose_internal("put", pb.PutRequest(key=b"%d" % number, value=bytes(200)))
+        leader.run_pending()
+        cluster.pass_time(0.01)
+    cluster.run_for(0.5)
+
+    cluster.frozen = None
+    cluster.reconnect()
+    cluster.run_until(lambda: follower.member.state is not state)
+    cluster.run_for(0.5)
+    assert publishing.is_published

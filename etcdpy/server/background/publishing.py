@@ -24,6 +24,7 @@ class Publishing:
     def __init__(self, member: Member) -> None:
         self._member = member
         self._is_publishing = False
+        self._attempts = 0
         self.is_published = False
         self.on_published: Callable[[], None] = lambda: None
 
@@ -36,9 +37,19 @@ class Publishing:
         request = ClusterMemberAttrSetRequest(member_ID=member.member_id)
         request.member_attributes.name = member.config.name
         request.member_attributes.client_urls.extend(member.config.advertise_client_urls)
-        member.propose_internal("cluster_member_attr_set", request, self._published)
+        attempt = self._attempts = self._attempts + 1
+        member.propose_internal(
+            "cluster_member_attr_set", request, lambda result: self._published(attempt, result)
+        )
 
-    def _published(self, result: Result) -> None:
+    def forget_attempt(self) -> None:
+        """Stop waiting for the last proposal. A received snapshot may contain it, so it would time out."""
+        self._is_publishing = False
+        self._attempts += 1
+
+    def _published(self, attempt: int, result: Result) -> None:
+        if attempt != self._attempts:
+            return
         self._is_publishing = False
         if result.error is not None:
             self._member.log.warn(

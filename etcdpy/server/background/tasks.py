@@ -87,6 +87,8 @@ class BackgroundTasks:
 
     def state_replaced(self) -> None:
         """Continue the unfinished work of a received snapshot."""
+        self.publishing.forget_attempt()
+        self.leader_found()
         self.compactions.resume()
 
     def _maybe_flush(self, now: float) -> None:
