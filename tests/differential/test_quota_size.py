@@ -67,16 +67,16 @@ def test_a_member_that_joins_a_nearly_full_etcd_raises_no_alarm(
     reference: Kind, candidate: Kind, tmp_path: Path
 ) -> None:
     quota = 2 << 20
-    with MixedCluster(tmp_path, [reference], [f"--quota-backend-bytes={quota}"]) as cluster:
-        with Client(cluster.members[0].endpoint) as client:
-            fill(client, 90, [50], 1_100_000)
-            while defragmented_size(client) < 0.9 * quota:
-                fill(client, 90, [50], 50_000)
-            learner = cluster.new_member("learner", candidate)
-            cluster.join(learner, learner=True)
-            cluster.wait_for_revision(client.put(b"after the join").header.revision)
-            with Client(learner.endpoint) as joined:
-                eventually(lambda: joined.call(pb.StatusRequest()).dbSize > 0.8 * quota)
-            cluster.wait_for_revision(client.put(b"after its flush").header.revision)
-            assert cluster.status(learner).dbSize < 0.95 * quota
-            assert not client.call(pb.AlarmRequest()).alarms
+    flags = [f"--quota-backend-bytes={quota}"]
+    with MixedCluster(tmp_path, [reference], flags) as cluster, Client(cluster.members[0].endpoint) as client:
+        fill(client, 90, [50], 1_100_000)
+        while defragmented_size(client) < 0.9 * quota:
+            fill(client, 90, [50], 50_000)
+        learner = cluster.new_member("learner", candidate)
+        cluster.join(learner, learner=True)
+        cluster.wait_for_revision(client.put(b"after the join").header.revision)
+        with Client(learner.endpoint) as joined:
+            eventually(lambda: joined.call(pb.StatusRequest()).dbSize > 0.8 * quota)
+        cluster.wait_for_revision(client.put(b"after its flush").header.revision)
+        assert cluster.status(learner).dbSize < 0.95 * quota
+        assert not client.call(pb.AlarmRequest()).alarms

@@ -70,5 +70,4 @@ def _sizes(backend: Backend) -> dict[str, object]:
         "current-db-size": human_bytes(size),
         "current-db-size-in-use-bytes": in_use,
         "current-db-size-in-use": human_bytes(in_use),
-        "file-size-bytes": backend.size_bytes,
     }
