@@ -244,9 +244,9 @@ class Server:
             return
         ended: asyncio.Future[Exception | None] = self._loop.create_future()
         defragment(backend, self.log, time.monotonic, ended.set_result)
-        error = await ended
-        if error is not None:
-            raise error
+        await ended
+        if backend.failure is not None:  # any other error has left the database unchanged
+            raise backend.failure
 
     async def _apply_log(self) -> None:
         """Apply all committed entries before the peer port starts.

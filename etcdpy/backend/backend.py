@@ -26,10 +26,19 @@ from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
 from etcdpy.backend.committer import Committer, Done, Job, call_all, ignore, put_rows, write_batch
 from etcdpy.backend.defragment import Copy
 from etcdpy.backend.environment import MAP_BYTES, Database, remove_file
-from etcdpy.backend.errors import BackendClosed, BackendCorrupt, BackendError, explained, translate
+from etcdpy.backend.errors import (
+    BackendClosed,
+    BackendCorrupt,
+    BackendError,
+    BackendFull,
+    explained,
+    translate,
+)
+from etcdpy.backend.file_size import estimate_defragmented, estimate_growth
 from etcdpy.backend.long_keys import CHUNK, Row, put_long
 from etcdpy.backend.metrics import BackendMetrics
 from etcdpy.backend.reader import AFTER, PIECE_ROWS_MAX, Reader
+from etcdpy.backend.volume import Spare
 
 # A write to a random key of a large store costs one or two pages, and fewer in a larger batch. Therefore the
 # committer pauses after each batch, for this multiple of the time that the batch took. The pause is limited,
@@ -37,6 +46,9 @@ from etcdpy.backend.reader import AFTER, PIECE_ROWS_MAX, Reader
 PAUSE_RATIO: Final = 4
 PAUSE_S_MAX: Final = 0.25
 OPERATIONS_MAX: Final = 100_000
+
+# The least that a defragmentation leaves free on the volume.
+KEEP_FREE_BYTES_MIN: Final = 1 << 18
 
 # File of a defragmentation in progress.
 COPY_SUFFIX: Final = ".tmp"
@@ -84,6 +96,9 @@ class Backend:
         self._flush_job: Job | None = None
         self._copy: Copy | None = None
         self._copy_started = 0.0
+        self._old_files = 0
+        self._keep_free_bytes = KEEP_FREE_BYTES_MIN
+        self._spare = Spare(path.parent)
         self._defragmentations: list[Done] = []
         self._pages_in_use: int | None = None  # counted on demand, once per flush
         self._waiting: list[Done] = []
@@ -157,6 +172,7 @@ class Backend:
             self._committer.close()
         if self._copy is not None:
             self._copy.close()
+        self._spare.release()
         self._close_database()
 
     def retire(self) -> None:
@@ -390,12 +406,25 @@ class Backend:
 
         def write(batch: Batch) -> None:
             began = perf_counter()
-            write_batch(database, batch, metrics)
+            while True:
+                try:
+                    write_batch(database, batch, metrics)
+                    break
+                except BackendFull:
+                    if not self._make_room(copy):
+                        raise
             self._pause_s = min(PAUSE_RATIO * (perf_counter() - began), PAUSE_S_MAX)
             if copy is not None:
                 copy.follow(batch)
 
         return write
+
+    def _make_room(self, copy: Copy | None) -> bool:
+        """Free space for a batch that has found the disk full. Return False if nothing is left to free."""
+        if copy is None or not copy.can_be_discarded:
+            return self._spare.release()
+        copy.discard(BackendFull(f"{self.path.parent}: no space for the database beside its copy"))
+        return True
 
     def flush_sync(self) -> None:
         """Write everything before returning. For shutdown, tools and tests."""
@@ -509,10 +538,28 @@ class Backend:
         if self._copy is None:
             self._begin_copy()
 
+    @property
+    def is_defragmenting(self) -> bool:
+        """Whether a copy, or the file that it has replaced, occupies space."""
+        return self._copy is not None or self._old_files > 0
+
+    def keep_free(self, size_bytes: int) -> None:
+        """Let defragmentations fail before they leave less than this on the volume."""
+        self._keep_free_bytes = max(size_bytes, KEEP_FREE_BYTES_MIN)
+        if self._copy is not None:
+            self._copy.keep_free_bytes = self._keep_free_bytes
+
     def _begin_copy(self) -> None:
         self._copy_started = perf_counter()
         self.metrics.defragmenting = 1
-        self._copy = copy = Copy(self._database, self.path, self._copy_path, self._map_bytes)
+        self._copy = copy = Copy(
+            self._database,
+            self.path,
+            self._copy_path,
+            self._map_bytes,
+            self.defragmented_bytes,
+            self._keep_free_bytes,
+        )
         if self._committer is not None:
             self._committer.submit(copy.step, self._copied)
             return
@@ -544,9 +591,18 @@ class Backend:
         self.metrics.defragments_s.observe(perf_counter() - self._copy_started)
         done = self._defragmentations.pop(0)
         waiting, self._defragmentations = self._defragmentations, []
-        done(error)
+        if error is None and self._committer is not None:
+            # The caller expects the space of the old file to be free.
+            self._old_files += 1
+            self._committer.submit(lambda: None, lambda _: self._old_file_closed(done))
+        else:
+            done(error)
         for other in waiting:
             self.defragment(other)
+
+    def _old_file_closed(self, done: Done) -> None:
+        self._old_files -= 1
+        done(None)
 
     def _switch_to(self, database: Database) -> None:
         """Use the copy from now on. It has all rows of the old file, and the writes in progress."""
@@ -566,6 +622,23 @@ class Backend:
         if self._pages_in_use is None:
             self._pages_in_use = self._reader.pages_in_use()
         return self._pages_in_use * self._database.page_bytes
+
+    @property
+    def defragmented_bytes(self) -> int:
+        """Estimated size of the file after a defragmentation."""
+        return estimate_defragmented(self._reader, self._database.tally, self.size_in_use_bytes)
+
+    @property
+    def growth_bytes(self) -> int:
+        """Estimate of what the unflushed changes will add to the file."""
+        free_bytes = self.size_bytes - self.size_in_use_bytes
+        return estimate_growth(
+            self._database, self._reader, [self._frozen, self._open], self.size_bytes, free_bytes
+        )
+
+    def keep_spare(self) -> None:
+        """Occupy a little space, which a flush can use if another program fills the volume."""
+        self._spare.take()
 
     @property
     def open_readers(self) -> int:

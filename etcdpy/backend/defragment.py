@@ -12,6 +12,9 @@ copy is complete.
 Each step is synced, so that the last sync does not have to write the whole file. A rename puts the new file
 in place. A crash before it leaves the old file, and a crash after it the new one. Both contain everything
 that was flushed.
+
+The copy never takes the room that the database and the log need: free space is checked before each step, and
+a batch that finds the disk full removes the copy and is written again.
 """
 
 from pathlib import Path
@@ -23,9 +26,12 @@ import lmdb
 from etcdpy.backend.buckets import Bucket
 from etcdpy.backend.committer import put_rows, sort_keys
 from etcdpy.backend.environment import Database, remove_file, replace_file
-from etcdpy.backend.errors import BackendError, translate
+from etcdpy.backend.errors import BackendError, BackendFull, translate
+from etcdpy.backend.file_size import row_bytes
 from etcdpy.backend.long_keys import CHUNK, rows_of
+from etcdpy.backend.volume import volume_of
 from etcdpy.fsync import sync_path
+from etcdpy.proto.sizes import human_bytes
 
 if TYPE_CHECKING:
     from etcdpy.backend.batch import Batch
@@ -35,14 +41,32 @@ if TYPE_CHECKING:
 STEP_BYTES: Final = 4 << 20
 STEP_ROWS: Final = 16_384
 
+# The size of the copy is only estimated, so it is started if there is room for this share of it.
+ESTIMATE_SHARE: Final = 0.7
+
 # Appended to a key, it makes the next possible key.
 _AFTER: Final = b"\x00"
 
 
 class Copy:
-    """Copy of a database in a new file. All methods but `cancel` and `close` run in the committer thread."""
+    """Copy of a database in a new file. All methods but `cancel` and `close` run in the committer thread.
 
-    def __init__(self, source: Database, target: Path, path: Path, map_bytes: int) -> None:
+    Args:
+        expected_bytes: estimated size of the complete copy.
+        keep_free_bytes: the space that must stay free on the volume. It may be changed at any time.
+    """
+
+    def __init__(
+        self,
+        source: Database,
+        target: Path,
+        path: Path,
+        map_bytes: int,
+        expected_bytes: int,
+        keep_free_bytes: int,
+    ) -> None:
+        self.keep_free_bytes = keep_free_bytes
+        self._expected_bytes = expected_bytes
         self._source = source
         self._target = target
         self._path = path
@@ -62,6 +86,11 @@ class Copy:
         assert self._copy is not None, "no step has run"
         return self._copy
 
+    @property
+    def can_be_discarded(self) -> bool:
+        """Whether `discard` would free any space."""
+        return self._copy is not None and self._failure is None and not self.is_placed
+
     def step(self) -> None:
         """Copy the next rows. If there are none, replace the source by the copy.
 
@@ -72,17 +101,28 @@ class Copy:
             raise self._failure
         if self._is_cancelled:
             raise BackendError("the defragmentation was cancelled")
-        if self._copy is None:
-            remove_file(self._path)
-            self._copy = Database(self._path, self._map_bytes)
         try:
-            more = self._copy_rows()
-            if not more:
+            if self._copy is None:
+                remove_file(self._path)
+                self._check_room(int(ESTIMATE_SHARE * self._expected_bytes))
+                self._copy = Database(self._path, self._map_bytes)
+            if not self._copy_rows():
                 self._store_tally()
+                self._replace_source()
         except lmdb.Error as error:
-            raise translate(error, self._target) from error
-        if not more:
-            self._replace_source()
+            raise self.discard(translate(error, self._target)) from error
+        except OSError as error:
+            raise self.discard(BackendError(f"cannot write {self._path}: {error}")) from error
+        except BackendError as error:
+            self.discard(error)
+            raise
+
+    def discard(self, reason: BackendError) -> BackendError:
+        """Free the space of the copy, unless it has replaced the source. The next step raises `reason`."""
+        if not self.is_placed:
+            self._failure = self._failure or reason
+            self.close()
+        return reason
 
     def follow(self, batch: "Batch") -> None:
         """Write a batch that was just written to the source, up to the position of the copy.
@@ -100,9 +140,9 @@ class Copy:
             if self.is_placed:
                 self._store_tally()
         except lmdb.Error as error:
-            self._failure = translate(error, self._target)
+            failure = self.discard(translate(error, self._target))
             if self.is_placed:
-                raise self._failure from error
+                raise failure from error
 
     def cancel(self) -> None:
         """Prevent the copy from replacing the source. Called on the event loop thread."""
@@ -116,6 +156,17 @@ class Copy:
         if not self.is_placed:
             remove_file(self._path)
 
+    def _check_room(self, needed_bytes: int) -> None:
+        volume = volume_of(self._path.parent)
+        if volume is not None and volume.available_bytes < needed_bytes + self.keep_free_bytes:
+            written_bytes = 0 if self._copy is None else self._copy.size_bytes
+            total_bytes = max(self._expected_bytes, written_bytes + needed_bytes) + self.keep_free_bytes
+            free_bytes = volume.available_bytes + written_bytes
+            raise BackendFull(
+                f"{self._path.parent}: no space for the database's copy: a defragmentation needs about "
+                f"{human_bytes(total_bytes)}, and {human_bytes(free_bytes)} are free"
+            )
+
     def _copy_rows(self) -> bool:
         """Copy the rows of one step. Return False if there were none."""
         source, copy = self._source.tables, self.database
@@ -127,6 +178,7 @@ class Copy:
                     self._table, self._last = self._table + 1, b""
         if not rows:
             return False
+        self._check_room(sum([row_bytes(len(key) + len(value), copy.page_bytes) for key, value in rows]))
         with copy.env.begin(write=True) as txn:
             put_rows(txn, copy.tables[self._table], rows)
         self._last = rows[-1][0]

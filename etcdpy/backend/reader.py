@@ -11,6 +11,7 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from etcdpy.backend.long_keys import CHUNK, Row, expand, first_row, rows_end, tail_key
+from etcdpy.backend.tally import table_bytes
 
 if TYPE_CHECKING:
     import lmdb
@@ -169,6 +170,15 @@ class Reader:
     def entries(self, bucket: int) -> int:
         """Return the number of rows of a bucket. Long keys with the same first chunk count as one."""
         return int(self._txn.stat(self._dbs[bucket])["entries"])
+
+    def table_bytes(self, bucket: int) -> int:
+        """Return the size of the pages of a bucket."""
+        return table_bytes(self._txn, self._dbs[bucket])
+
+    def overflow_bytes(self, bucket: int) -> int:
+        """Return the size of the pages that the large values of a bucket have for themselves."""
+        stat = self._txn.stat(self._dbs[bucket])
+        return int(stat["overflow_pages"] * stat["psize"])
 
     def pages_in_use(self) -> int:
         """Return the number of pages in use, including the two meta pages."""

@@ -8,8 +8,10 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from etcdpy.backend import Backend, BackendError, Bucket
+from etcdpy.backend import Backend, BackendError, BackendFull, Bucket
+from etcdpy.backend.committer import write_batch
 from etcdpy.backend.long_keys import CHUNK
+from etcdpy.backend.volume import Volume
 
 ROWS = 5000
 
@@ -101,7 +103,9 @@ def test_pages_that_are_nearly_empty_are_merged(tmp_path: Path) -> None:
         backend.delete(Bucket.KEY, b"%08d" % number)
     backend.flush_sync()
     assert backend.size_in_use_bytes > 0.3 * full, "hardly a page is free from end to end"
+    estimate = backend.defragmented_bytes
     backend.defragment(lambda error: None)
+    assert estimate == pytest.approx(backend.size_in_use_bytes, rel=0.25)
     assert backend.size_bytes < 0.13 * full
     backend.close()
 
@@ -247,3 +251,47 @@ def test_closing_during_a_defragmentation_loses_nothing(tmp_path: Path) -> None:
     again = Backend.open(tmp_path / "db")
     assert again.get(Bucket.LEASE, b"late") == b"z"
     again.close()
+
+
+@pytest.mark.patches
+@pytest.mark.parametrize("checks_with_room", [0, 1, 2])
+def test_a_defragmentation_fails_alone_when_room_is_short(
+    tmp_path: Path, checks_with_room: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backend = filled(tmp_path / "db")
+    backend.keep_free(10 << 20)
+    volumes = iter([Volume(1, 1 << 30, 1 << 29)] * checks_with_room + [Volume(1, 1 << 30, 10 << 20)])
+    monkeypatch.setattr("etcdpy.backend.defragment.volume_of", lambda directory: next(volumes))
+    answers: list[BackendError | None] = []
+    backend.defragment(answers.append)
+    assert isinstance(answers[0], BackendFull)
+    assert "a defragmentation needs about" in str(answers[0])
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["db", "db-lock"]
+    backend.put(Bucket.LEASE, b"later", b"y")
+    backend.flush_sync()
+    assert rows(backend) == ROWS // 10 + 1
+    backend.close()
+
+
+@pytest.mark.patches
+def test_a_flush_that_finds_the_disk_full_takes_the_room_of_the_copy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def write_without_copy(*arguments) -> None:
+        if (tmp_path / "db.tmp").exists():
+            raise BackendFull("no space")
+        write_batch(*arguments)
+
+    loop: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+    backend = filled(tmp_path / "db", loop.put)
+    monkeypatch.setattr("etcdpy.backend.backend.write_batch", write_without_copy)
+    answers: list[BackendError | None] = []
+    backend.defragment(answers.append)
+    backend.put(Bucket.LEASE, b"later", b"y")
+    backend.flush_sync()
+    while not answers:
+        loop.get(timeout=10)()
+    assert isinstance(answers[0], BackendFull)
+    assert backend.failure is None
+    assert backend.entries(Bucket.LEASE) == ROWS // 10 + 1
+    backend.close()
