@@ -110,7 +110,21 @@ groups:
     annotations:
       description: >-
         The database of {{ $labels.instance }} has used {{ $value | humanizePercentage }} of its quota.
-        All writes stop when it is full. Compact and defragment, or increase --quota-backend-bytes.
+        All writes stop when it is full. Compact the history, or increase --quota-backend-bytes.
+        Members of etcd also need a defragmentation.
+
+  - alert: EtcdVolumeFillsUp
+    expr: >-
+      etcdpy_volume_available_bytes / etcdpy_volume_size_bytes < 0.2
+      or etcdpy_volume_available_bytes / etcdpy_volume_size_bytes < 0.5
+      and predict_linear(etcdpy_volume_available_bytes[1h], 4 * 3600) < 0
+    for: 10m
+    labels:
+      severity: warning
+    annotations:
+      description: >-
+        Only {{ $value | humanizePercentage }} of the {{ $labels.volume }} volume of {{ $labels.instance }} is free.
+        When it is full, the member ends or stops all writes. Free some space, or enlarge the volume.
 
   - alert: EtcdAlarm
     expr: max by (job, alarm_type, server_id) (etcd_debugging_server_alarms{alarm_type!=""}) > 0

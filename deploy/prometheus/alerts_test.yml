@@ -26,6 +26,8 @@ tests:
   - {series: 'etcdpy_scheduler_backlog{job="etcd", instance="a", kind="compaction"}', values: 900000-10000x60}
   # A disarmed alarm in etcd.
   - {series: 'etcd_debugging_server_alarms{job="etcd", instance="a", server_id="1", alarm_type="NOSPACE"}', values: 0x60}
+  - {series: 'etcdpy_volume_size_bytes{job="etcd", instance="a", volume="data"}', values: 1000x60}
+  - {series: 'etcdpy_volume_available_bytes{job="etcd", instance="a", volume="data"}', values: 300x60}
   - {series: 'process_open_fds{job="etcd", instance="a"}', values: 100x60}
   - {series: 'process_max_fds{job="etcd", instance="a"}', values: 1000x60}
   - {series: 'certmanager_certificate_expiration_timestamp_seconds{name="etcd-member"}', values: 7776000x60}
@@ -57,6 +59,10 @@ tests:
   - {series: 'etcdpy_event_loop_delay_seconds_bucket{job="etcd", instance="a", le="0.256"}', values: 0+600x60}
   - {series: 'etcdpy_event_loop_delay_seconds_bucket{job="etcd", instance="a", le="+Inf"}', values: 0+600x60}
   - {series: 'etcdpy_scheduler_backlog{job="etcd", instance="a", kind="watches"}', values: 2000+10x60}
+  - {series: 'etcdpy_volume_size_bytes{job="etcd", instance="a", volume="data"}', values: 1000x60}
+  - {series: 'etcdpy_volume_available_bytes{job="etcd", instance="a", volume="data"}', values: 150x60}
+  - {series: 'etcdpy_volume_size_bytes{job="etcd", instance="a", volume="wal"}', values: 1000x60}
+  - {series: 'etcdpy_volume_available_bytes{job="etcd", instance="a", volume="wal"}', values: 600-4x60}
   - {series: 'process_open_fds{job="etcd", instance="a"}', values: 900x60}
   - {series: 'process_max_fds{job="etcd", instance="a"}', values: 1000x60}
   - {series: 'certmanager_certificate_expiration_timestamp_seconds{name="etcd-member"}', values: 86400x70}
@@ -78,3 +84,4 @@ tests:
     - {labels: '{alertname="EtcdSlowCommit"}', value: 1}
     - {labels: '{alertname="EtcdSlowFsync"}', value: 1}
     - {labels: '{alertname="EtcdSlowPeer"}', value: 1}
+    - {labels: '{alertname="EtcdVolumeFillsUp"}', value: 2}

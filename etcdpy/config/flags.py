@@ -4,7 +4,7 @@ Each class below is a section of `--help`, and each attribute is a flag. The nam
 attribute's name with dashes and without its unit (`election_timeout_ms` is `--election-timeout`). The
 environment variable is the same name in capitals after `ETCD_`. The key in a config file is the name of the
 flag, unless `file_key` is given. Names and defaults are exactly those of etcd 3.7; `discovery`,
-`discovery_proxy` and `enable_v2` are from older releases.
+`discovery_proxy` and `enable_v2` are from older releases. Some flags exist only in etcdpy.
 
 `Config` inherits all classes. Only `Config` has the methods of a dataclass, because making them takes time.
 """
@@ -116,6 +116,14 @@ class MemberFlags:
         INT,
         0,
         "Backend size in bytes at which the space quota alarm is raised (0 is 2 GiB, negative is unlimited).",
+    )
+    auto_maintenance: bool = flag(
+        BOOL,
+        True,
+        "Defragment when that frees enough space, and clear the member's quota alarm when there is room.",
+    )
+    compact_on_quota: bool = flag(
+        BOOL, False, "Discard the oldest history when the backend nears its quota, before writes are refused."
     )
     backend_bbolt_freelist_type: str = flag(
         STRING, "map", "Accepted for compatibility; the backend of etcdpy has no bbolt freelist."

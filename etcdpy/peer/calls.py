@@ -16,10 +16,12 @@ from etcdpy.cluster.member import MalformedMember
 from etcdpy.cluster.version import BadVersion, Version
 from etcdpy.peer.headers import CLUSTER_ID
 from etcdpy.peer.leader_requests import LeaderRequests, parse_hash, serve_request
+from etcdpy.server.space.reports import SPACE_PATH, SpaceReport
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping
 
+    from etcdpy.cluster.member import Member as ClusterMember
     from etcdpy.http1.client import ClientResponse, HttpClient
     from etcdpy.peer.forwarded_calls import Post
     from etcdpy.peer.local_member import LocalMember
@@ -29,6 +31,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 VERSION_TIMEOUT_S = 2.0
+SPACE_TIMEOUT_S = 2.0
+METRICS_BYTES_MAX = 16 << 20
 # Hashing a large store is slow.
 HASH_TIMEOUT_S = 60.0
 # The response to LeaseTimeToLive may have all keys of the store. This is the limit of a gRPC message.
@@ -110,21 +114,27 @@ class PeerCalls(LeaderRequests):
 
     def fetch_versions(self, done: Callable[[Mapping[int, Version | None]], None]) -> None:
         """Request /version from each other member."""
-        self._spawn(self._collect(self._fetch_version, done))
+        self._spawn(self._collect(lambda peer: self._fetch_version(peer.peer_urls), done))
 
     def fetch_hashes(self, revision: int, done: Callable[[Mapping[int, PeerHash | None]], None]) -> None:
         """Request /members/hashkv from each other member."""
-        self._spawn(self._collect(lambda urls: self._fetch_hash(urls, revision), done))
+        self._spawn(self._collect(lambda peer: self._fetch_hash(peer.peer_urls, revision), done))
+
+    def fetch_space(
+        self, done: Callable[[Mapping[int, SpaceReport | None]], None], *, needs_size: bool
+    ) -> None:
+        """Request /etcdpy/space from each other member. With `needs_size`, /metrics from those without it."""
+        self._spawn(self._collect(lambda peer: self._fetch_space(peer, needs_size), done))
 
     async def _collect(
         self,
-        fetch: Callable[[tuple[str, ...]], Coroutine[object, object, T | None]],
+        fetch: Callable[[ClusterMember], Coroutine[object, object, T | None]],
         done: Callable[[Mapping[int, T | None]], None],
     ) -> None:
-        """Call `fetch` with the peer URLs of each other member, and `done` with the results by member id."""
+        """Call `fetch` with each other member, and `done` with the results by member id."""
         members = self._member.state.membership.members
         others = [member for member in members if member.id != self._member.member_id]
-        results = await asyncio.gather(*(fetch(member.peer_urls) for member in others))
+        results = await asyncio.gather(*(fetch(member) for member in others))
         by_id = {member.id: result for member, result in zip(others, results, strict=True)}
         self._member.run(lambda: done(by_id))
 
@@ -140,6 +150,15 @@ class PeerCalls(LeaderRequests):
             return self._client.request("GET", url, path, body, self._headers, seconds=HASH_TIMEOUT_S)
 
         return await try_urls(self._client, urls, ask, lambda status, answer: parse_hash(answer))
+
+    async def _fetch_space(self, peer: ClusterMember, needs_size: bool) -> SpaceReport | None:
+        get = partial(self._client.request, "GET", seconds=SPACE_TIMEOUT_S)
+        ask = partial(get, path=SPACE_PATH, headers=self._headers)
+        report = await try_urls(self._client, peer.peer_urls, ask, SpaceReport.from_response)
+        if report is None or report.size_bytes is not None or not needs_size:
+            return report
+        ask = partial(get, path="/metrics", bytes_max=METRICS_BYTES_MAX)
+        return await try_urls(self._client, peer.client_urls, ask, SpaceReport.from_metrics) or report
 
     def _spawn(self, work: Coroutine[object, object, T]) -> asyncio.Task[T]:
         task = self._loop.create_task(work)

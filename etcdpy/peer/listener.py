@@ -35,6 +35,7 @@ from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
 from etcdpy.server.descriptors import peer_connections_max
 from etcdpy.server.snapshots import BadSnapshot
+from etcdpy.server.space.reports import SPACE_PATH
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -72,6 +73,7 @@ class PeerListener:
             "/leases": ("POST", self._leases),
             "/leases/internal": ("POST", self._leases_internal),
             renewal_batches.PATH: ("POST", self._renewal_batch),
+            SPACE_PATH: ("GET", self._space),
             "/downgrade/enabled": ("GET", self._downgrade_enabled),
             "/version": ("GET", self._version),
         }
@@ -206,6 +208,11 @@ class PeerListener:
 
     async def _version(self, request: Request) -> Response | None:
         return Response(200, self._local_member.version_json(), JSON)
+
+    async def _space(self, request: Request) -> Response | None:
+        if request.headers.get(CLUSTER_ID, "").lower() != f"{self._local_member.cluster_id:x}":
+            raise Refused(412, "cluster ID mismatch")
+        return Response(200, self._local_member.space_json(), JSON)
 
     async def _hash_kv(self, request: Request) -> Response | None:
         cluster = request.headers.get(CLUSTER_ID)

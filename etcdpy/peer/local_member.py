@@ -80,6 +80,9 @@ class LocalMember(LeaderHandlers, Protocol):
     def version_json(self) -> bytes:
         """Return the body of GET /version."""
 
+    def space_json(self) -> bytes:
+        """Return the body of GET /etcdpy/space."""
+
     def hash_kv(self, revision: int, done: Callable[[int, bytes], None]) -> None:
         """Handle GET /members/hashkv."""
 

@@ -183,9 +183,13 @@ class CommittedEntries:
         proposal = self._pending.take(entry.data)
         if proposal is not None:
             member.metrics.requests.answered(kind, proposal.started_at)
+        if kind == "alarm":
+            member.background.space.alarm.applied(request, entry.data)
         if isinstance(result.error, NoSpace) and not member.state.alarms.is_active(NOSPACE):
             member_log.quota_exceeded(member.log, member.state.quota.limit_bytes)
-            member.raise_no_space(lambda: None if proposal is None else proposal.done(result))
+            member.background.space.alarm.raise_for_quota(
+                lambda: None if proposal is None else proposal.done(result)
+            )
         elif proposal is None:
             if isinstance(result.response, LargeTxnResponse):  # its proposal has timed out between two steps
                 result.response.close()

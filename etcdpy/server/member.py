@@ -15,10 +15,8 @@ from typing import TYPE_CHECKING, Final
 from mypy_extensions import mypyc_attr
 
 from etcdpy.auth import NO_USER, AuthInfo
-from etcdpy.proto.rpc_pb2 import AlarmRequest
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import MessageType, Role
-from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.repeated_logins import repeat_forwarded_login, repeat_login
 from etcdpy.server.apply.requests import encode_request, kind_of
 from etcdpy.server.committed_entries import CommittedEntries
@@ -88,6 +86,7 @@ class Member:
         applied_index: index of the last applied entry; `applied_term` is its term.
         is_learner: whether this member has no vote.
         is_overloaded: whether the backend's disk is so far behind that new writes wait.
+        is_short_of_disk: whether each new write has to be compared with the room on the volumes.
         is_stopped: whether the member has ended. Its log and backend may be closed at any time.
         leader_found_at: when the present leader was found, on this member's clock.
         outgoing_snapshots: number of snapshots that are being sent to followers. The log after them must be
@@ -145,11 +144,10 @@ class Member:
         self._forwarded = ForwardedProposals(node, config.election_ticks)
         self.committed = CommittedEntries(self, self._pending)
         self._transfers: list[tuple[int, float, Callable[[Exception | None], None]]] = []
-        self._alarm_callbacks: list[Callable[[], None]] = []
-        self._is_raising_alarm = False
         self.is_stopped = False
         self._has_failed = False
         self.is_overloaded = False
+        self.is_short_of_disk = False
         self._is_alone = False
         self.is_learner = False
         self.refresh_configuration()
@@ -204,6 +202,11 @@ class Member:
     def pending_proposals(self) -> int:
         """Number of proposals that have not been applied."""
         return len(self._pending)
+
+    @property
+    def pending_bytes(self) -> int:
+        """Size of the proposals that have not been applied."""
+        return self._pending.size_bytes
 
     @property
     def slow_reads(self) -> int:
@@ -309,21 +312,6 @@ class Member:
         self._pending.add(PendingProposal(encoded, done, self.clock()))
         self._inbox.changes[encoded] = change
         self.on_work()
-
-    def raise_no_space(self, done: Callable[[], None] | None = None) -> None:
-        """Propose the NOSPACE alarm, which stops all writes of the cluster. Call `done` when it has ended."""
-        if done is not None:
-            self._alarm_callbacks.append(done)
-        if not self._is_raising_alarm:
-            self._is_raising_alarm = True
-            alarm = AlarmRequest(action=AlarmRequest.ACTIVATE, memberID=self.member_id, alarm=NOSPACE)
-            self.propose_internal("alarm", alarm, self._alarm_raised)
-
-    def _alarm_raised(self, _: Result) -> None:
-        self._is_raising_alarm = False
-        callbacks, self._alarm_callbacks = self._alarm_callbacks, []
-        for done in callbacks:
-            done()
 
     @property
     def _led_term(self) -> int:

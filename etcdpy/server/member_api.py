@@ -125,12 +125,14 @@ class MemberApi:
         return self._is_capable
 
     def has_space(self, request: SizedRequest) -> bool:
-        """Return whether the request fits into the quota. If not, propose the NOSPACE alarm."""
-        state = self.state
+        """Return whether the request fits into quota and volumes. If not, propose the NOSPACE alarm."""
+        member, state = self._member, self.state
+        if member.is_short_of_disk and not member.background.space.volumes.admit(request):
+            return False
         if state.quota.fits_any_request or state.quota.fits(request):
             return True
         if not state.alarms.is_active(NOSPACE):
-            self._member.raise_no_space()
+            member.background.space.alarm.raise_for_quota()
         return False
 
     # Cluster.

@@ -122,6 +122,10 @@ class PeerApi:
         """Return the body of GET /version."""
         return versions_json(self.member.state)
 
+    def space_json(self) -> bytes:
+        """Return the body of GET /etcdpy/space."""
+        return self.member.background.space.report().encode()
+
     def hash_kv(self, revision: int, done: Respond) -> None:
         """Handle GET /members/hashkv. Call `done(status, body)`."""
 

@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from etcdpy import wal
+from etcdpy.backend.volume import volume_of
 from etcdpy.lease.lessor import CHECKPOINT_INTERVAL_S
 from etcdpy.raft.config import MIB
 from etcdpy.server.extension import Extension
@@ -18,8 +19,10 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
     from concurrent.futures import Executor
+    from pathlib import Path
 
     from etcdpy.auth import Tokens
+    from etcdpy.backend.volume import Volume
     from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.startup.databases import Databases
 
@@ -38,6 +41,8 @@ class Limits:
     # are then not served from the write-ahead log.
     catch_up_snapshot_count_min: int = 10_000
     catch_up_entries_min: int = 5_000
+    # The waiting times of self-maintenance are multiplied by this.
+    maintenance_time_scale: float = 1.0
 
 
 DEFAULT_LIMITS = Limits()
@@ -56,6 +61,7 @@ class Platform:
         worker: runs long jobs in threads. `login_worker` runs those that hash passwords.
         scheduler: runs long work in short steps on the event loop.
         extension: class of the replicated data that another package adds.
+        volume_of: returns size and free space of the file system that has a directory.
     """
 
     loop: MemberLoop
@@ -70,6 +76,7 @@ class Platform:
     scheduler: Scheduler
     limits: Limits = DEFAULT_LIMITS
     extension: type[Extension] = Extension
+    volume_of: Callable[[Path], Volume | None] = volume_of
 
 
 class Timer(Protocol):

@@ -100,6 +100,11 @@ class PendingProposals:
     def __contains__(self, data: bytes) -> bool:
         return data in self._by_data
 
+    @property
+    def size_bytes(self) -> int:
+        """Size of all entries."""
+        return sum(map(len, self._by_data))
+
     def add(self, proposal: PendingProposal) -> None:
         self._by_data[proposal.data] = proposal
 

@@ -28,6 +28,8 @@ from etcdpy.server.membership_changes import Reconfiguration
 from etcdpy.server.proposals import RequestIds
 from etcdpy.server.raft_loop import RaftLoop
 from etcdpy.server.snapshots import SnapshotSender
+from etcdpy.server.space.reports import PeerSpace
+from etcdpy.server.space.space import Space
 from etcdpy.server.startup.bootstrap import bootstrap, build_state
 
 if TYPE_CHECKING:
@@ -48,7 +50,7 @@ NS_PER_S = 1_000_000_000
 BLOCKED_S = 0.1
 
 
-class PeerCalls(Forwarding, PeerVersions, PeerHashes, Protocol):
+class PeerCalls(Forwarding, PeerVersions, PeerHashes, PeerSpace, Protocol):
     """Sends requests other than raft messages to the other members. `peer.calls` implements it."""
 
 
@@ -98,7 +100,10 @@ class Runtime:
         member.connections = connections
         self.raft_loop = RaftLoop(member, self.storage, disk, transport, platform.loop.call_soon)
         corruption = CorruptionMonitor(member, calls, self.hashing)
-        member.background = BackgroundTasks(member, self.storage, disk, platform.loop, calls, corruption)
+        space = Space(member, self.storage, calls, platform)
+        member.background = BackgroundTasks(
+            member, self.storage, disk, platform.loop, calls, corruption, space
+        )
         self.api = MemberApi(
             member,
             Reconfiguration(member, connections, lambda: platform.unix_ns() // NS_PER_S),

@@ -161,6 +161,11 @@ class Log:
         """Whether the next append begins a new segment, which takes several writes and syncs."""
         return self._offset >= self._segment_bytes
 
+    @property
+    def segment_room(self) -> tuple[int, int]:
+        """The bytes that are left in the current segment, and those that the next one will occupy."""
+        return self._segment_bytes - self._offset, self._segment_bytes
+
     def begin_sync(self) -> int:
         """Begin a sync that the caller carries out. Return the descriptor of the file to sync.
 

@@ -34,6 +34,8 @@ VALUES = {
     "max-wals": "7",
     "memory-mlock": "true",
     "quota-backend-bytes": "7",
+    "auto-maintenance": "false",
+    "compact-on-quota": "true",
     "backend-bbolt-freelist-type": "array",
     "backend-batch-interval": "7s",
     "backend-batch-limit": "7",

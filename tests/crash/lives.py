@@ -12,18 +12,23 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from etcdpy import embed, wal
 from etcdpy.auth.tokens import NoTokens
-from etcdpy.backend import defragment
+from etcdpy.backend import Bucket, defragment
+from etcdpy.backend.tally import EMPTY_BYTES, record_bytes
 from etcdpy.config.settings import Config
 from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import HardState, Ready, Snapshot
+from etcdpy.server.errors import NoSpace
 from etcdpy.server.platform import DEFAULT_LIMITS
 from etcdpy.server.scheduler import Scheduler
+from etcdpy.server.space import alarm_clearing, auto_defragmentation
+from etcdpy.server.space.actions import Action
 from etcdpy.server.startup import bootstrap
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.utl import main as utl
 from etcdpy.v2.extension import V2Extension
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -35,6 +40,7 @@ if TYPE_CHECKING:
 WAIT_S = 20.0
 SEGMENT_BYTES = 4096
 LONG_KEY = b"long" * 200
+MAINTENANCE = (Action.COMPACT, Action.DEFRAGMENT, Action.CLEAR_ALARM)
 
 
 def set_small_limits() -> None:
@@ -254,6 +260,62 @@ class WholeLife(Scenario):
         assert not left, left
 
 
+class SelfMaintenance(Scenario):
+    """A member raises the alarm for its quota, compacts, defragments and clears the alarm by itself."""
+
+    PUTS = 5
+
+    def __init__(self, place: Path) -> None:
+        pass
+
+    def prepare(self) -> None:
+        vars(alarm_clearing)["ROOM_S_MIN"] = vars(auto_defragmentation)["URGENT_SETTLE_S"] = 0.0
+        vars(auto_defragmentation)["CHECK_S"] = 0.0
+
+    async def _start(self, directory: Path, *, is_maintained: bool) -> Server:
+        config = configuration(directory)
+        config.quota_backend_bytes = 13 * 4096
+        config.compact_on_quota = config.auto_maintenance = is_maintained
+        return await embed.start(config, Logger.silent())
+
+    def begin(self, directory: Path) -> None:
+        async def run() -> None:
+            life = Life(await self._start(directory, is_maintained=False))
+            for _ in range(self.PUTS):
+                await life.put(b"key", bytes(4000))
+            await life.stop()
+
+        asyncio.run(run())
+
+    def run(self, directory: Path, acknowledge: Callable[[int], None]) -> None:
+        async def run() -> None:
+            server = await self._start(directory, is_maintained=True)
+            put = pb.PutRequest(key=b"key", value=bytes(13_000)).SerializeToString()
+            refused = asyncio.get_running_loop().create_future()
+            server.member.propose("put", put, refused.set_result)  # it is applied nevertheless
+            assert isinstance((await refused).error, NoSpace)
+            acknowledge(1)
+            await wait_until(
+                lambda: all(server.member.background.space.actions.counts[one] for one in MAINTENANCE)
+            )
+            await server.stop()
+
+        asyncio.run(run())
+
+    def check(self, directory: Path, acknowledged: int) -> None:
+        async def run() -> None:
+            server = await self._start(directory, is_maintained=True)
+            life, state = Life(server), server.member.state
+            await wait_until(lambda: not state.alarms.active and not state.store.compactor.is_pending)
+            assert state.store.current(b"key").version >= self.PUTS + acknowledged
+            await life.flushed()
+            records = sum(record_bytes(len(key + value)) for key, value in state.backend.items(Bucket.KEY))
+            assert 0.7 * records <= state.backend.live_bytes - EMPTY_BYTES <= records
+            await life.stop()
+
+        asyncio.run(run())
+
+
 class Restore(Scenario):
     """`etcdpyutl snapshot restore`: it succeeds completely or not at all, and can be repeated."""
 
@@ -356,6 +418,7 @@ class Install(Scenario):
 
 SCENARIOS: dict[str, Callable[[Path], Scenario]] = {
     "member": WholeLife,
+    "maintenance": SelfMaintenance,
     "restore": Restore,
     "install": Install,
 }

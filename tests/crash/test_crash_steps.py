@@ -1,8 +1,8 @@
 """A member that is stopped before any disk operation, or during a write, keeps all acknowledged changes.
 
 The scenarios in `lives` include all kinds of operations: a new log and its segments, appends, raft snapshots
-and purges, flushes of the backend, compactions, a defragmentation, and a snapshot for a client. The quick
-test stops at a sample of the steps, the slow one at each.
+and purges, flushes of the backend, compactions, a defragmentation, a snapshot for a client, and
+self-maintenance. The slow test stops at each step, the quick one at a sample of them.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def test_acknowledged_changes_survive_a_stop_at_some_steps(
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("scenario", ["member", "restore", "install"])
+@pytest.mark.parametrize("scenario", ["member", "maintenance", "restore", "install"])
 def test_acknowledged_changes_survive_a_stop_at_every_step(
     library: Path, tmp_path: Path, scenario: str
 ) -> None:

@@ -1,23 +1,22 @@
-"""A member whose files fail while it runs reports the reason and stops."""
+"""A member whose files fail while it runs reports the reason, and stops if it must."""
 
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import subprocess
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import grpc
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from tests.support.client import Client
+from tests.support.client import Client, Refusal
 from tests.support.programs import Kind, candidate_kind
 from tests.support.server import Server
-
-if TYPE_CHECKING:
-    from pathlib import Path
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
 
@@ -64,15 +63,54 @@ def test_a_damaged_database_stops_the_member(tmp_path: Path) -> None:
         assert "add it again with an empty data directory" in first["error"]
 
 
+def fill_volume(server: Server, leave_bytes: int = 0) -> Path:
+    """Take the free space of a member's volume, as another program would. Return the file."""
+    path = Path(f"/proc/{server.pid}/root{server.data_directory}/filler")
+    with path.open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(path).free - leave_bytes)
+    return path
+
+
 @pytest.mark.external
-def test_a_full_disk_stops_the_member(tmp_path: Path) -> None:
-    with on_small_disk(tmp_path, "90m") as server:
+def test_a_single_member_that_fills_its_disk_refuses_writes_and_can_be_repaired(tmp_path: Path) -> None:
+    with on_small_disk(tmp_path, "90m") as server, Client(server.endpoint) as client:
+        puts = [pb.PutRequest(key=b"%d" % number, value=bytes(1_000_000)) for number in range(100)]
+        refused = [isinstance(client.outcome(put), Refusal) for put in puts]
+        assert 15 < refused.index(True) < 30
+        assert all(refused[30:])
+        assert client.range(b"7").count == 1
+        assert [alarm.alarm for alarm in client.call(pb.AlarmRequest()).alarms] == [pb.NOSPACE]
+        assert "volume is running out of disk space" in server.log.partition("raising alarm")[0]
+        client.call(pb.CompactionRequest(revision=client.delete(b"0", b"a").header.revision, physical=True))
+        client.call(pb.DefragmentRequest())
+        alarm = client.call(pb.AlarmRequest()).alarms[0]
+        client.call(pb.AlarmRequest(action="DEACTIVATE", memberID=alarm.memberID, alarm=alarm.alarm))
+        client.call(puts[0])
+
+
+@pytest.mark.external
+def test_a_single_member_survives_another_program_that_fills_its_disk(tmp_path: Path) -> None:
+    with on_small_disk(tmp_path, "90m") as server, Client(server.endpoint) as client:
+        client.put(b"key", bytes(300_000))
+        fill_volume(server)
+        eventually(lambda: client.call(pb.AlarmRequest()).alarms)
+        client.call(pb.HashRequest())  # flushes the backend
+        assert client.range(b"key").count == 1
+
+
+@pytest.mark.external
+def test_a_disk_that_is_full_before_acknowledged_writes_are_flushed_stops_the_member(tmp_path: Path) -> None:
+    server = on_small_disk(tmp_path, "90m")
+    server.flags = ("--backend-batch-interval=1h",)
+    with server:
         with Client(server.endpoint) as client, suppress(grpc.RpcError):
-            for number in range(100):
-                client.call(pb.PutRequest(key=b"%d" % number, value=bytes(1_000_000)))
+            for number in range(5):
+                client.put(b"%d" % number, bytes(1_000_000))
+            fill_volume(server)
+            client.call(pb.HashRequest())  # flushes the backend
         assert server.wait() == 1
         first, *others = log_from_first_error(server)
-        assert "no space for the database" in first["error"] or "No space left on device" in first["error"]
+        assert "no space for the database" in first["error"]
         assert "Free some space" in first["error"]
         assert [line["msg"] for line in others] == ENDING
 

@@ -42,6 +42,9 @@ EVENTS = frozenset(
         "member removed",
         "permission denied",
         "read during a large entry",
+        "self-maintenance: clear_alarm",
+        "self-maintenance: compact",
+        "self-maintenance: defragment",
         "write with permission",
     }
 )

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Timer
     from etcdpy.server.proposals import Result
+    from etcdpy.server.space.space import Space
 
 # With more operations than this behind the flush in progress, the backend is overloaded and new writes wait.
 OVERLOAD_OPERATIONS = 400_000
@@ -38,6 +39,7 @@ class BackgroundTasks:
         timer: Timer,
         peers: PeerVersions,
         corruption: CorruptionMonitor,
+        space: Space,
     ) -> None:
         self._member = member
         self.call_later = timer.call_later
@@ -45,6 +47,7 @@ class BackgroundTasks:
         self.compactions = Compactions(member, timer)
         self.watch_delivery = WatchDelivery(member, timer)
         self.corruption = corruption
+        self.space = space
         self.catch_up = CatchUp(member, storage)
         self._leases = LeaseExpiry(member)
         self._versions = VersionMonitor(member, peers)
@@ -63,6 +66,7 @@ class BackgroundTasks:
             member.propose_entry(entry, _ignore, as_leader=True)
         self.watch_delivery.tick(now)
         member.state.quota.refresh()
+        self.space.tick(now)
         self._maybe_flush(now)
         member.is_overloaded = member.state.backend.open_operations > OVERLOAD_OPERATIONS
 

@@ -121,6 +121,11 @@ class RaftStorage:
         self._snapshots_max = snapshots_max
         self._unsaved: HardState | None = None
 
+    @property
+    def segment_room(self) -> tuple[int, int]:
+        """See `Log.segment_room`."""
+        return self._log.segment_room
+
     def save_job(self, ready: Ready) -> Callable[[], None] | None:
         """Return a job that makes a `Ready` durable, or None if nothing has to be saved.
 

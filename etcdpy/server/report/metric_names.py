@@ -217,6 +217,10 @@ METRICS: Mapping[str, tuple[str, str]] = {
         "histogram",
         "How late the event loop has run the timer of heartbeats.",
     ),
+    "etcdpy_maintenance_actions_total": (
+        "counter",
+        "Actions that the member has taken by itself to keep its space.",
+    ),
     "etcdpy_scheduler_backlog": (
         "gauge",
         "Calls, entries, leases, watchers, revisions or hashes that wait for long work of this kind.",
@@ -225,6 +229,8 @@ METRICS: Mapping[str, tuple[str, str]] = {
         "counter",
         "Time that the event loop has spent on long work of this kind.",
     ),
+    "etcdpy_volume_available_bytes": ("gauge", "Free space on the volume of the database or of the log."),
+    "etcdpy_volume_size_bytes": ("gauge", "Size of the volume of the database or of the log."),
     # Metrics of earlier releases, which etcd 3.7 does not have.
     "etcd_debugging_mvcc_range_total": ("counter", "Deprecated: use etcd_mvcc_range_total."),
     "etcd_debugging_store_reads_total": ("counter", "Deprecated: always 0. Use /v2/stats/store."),

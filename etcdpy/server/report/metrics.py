@@ -39,6 +39,7 @@ def member_families(member: Member, storage: RaftStorage, unix_s: float) -> Iter
     yield from _watching(member)
     yield from _leases(member)
     yield from _backend(member)
+    yield from _space(member)
     yield from _log(member, storage)
     yield from _old_store()
     yield from _deprecated(member)
@@ -220,6 +221,20 @@ def _backend(member: Member) -> Iterator[Family]:
     yield single("etcdpy_db_file_size_bytes", backend.size_bytes)
     yield single("etcd_mvcc_db_open_read_transactions", backend.open_readers)
     yield single("etcd_server_quota_backend_bytes", member.state.quota.limit_bytes)
+
+
+def _space(member: Member) -> Iterator[Family]:
+    space = member.background.space
+    actions = family("etcdpy_maintenance_actions_total")
+    for action, count in space.actions.counts.items():
+        actions.add(count, labels(action=action.name.lower()))
+    yield actions
+    sizes, available = family("etcdpy_volume_size_bytes"), family("etcdpy_volume_available_bytes")
+    for name, volume in space.volumes.by_name.items():
+        sizes.add(volume.size_bytes, labels(volume=name))
+        available.add(volume.available_bytes, labels(volume=name))
+    yield sizes
+    yield available
 
 
 def _log(member: Member, storage: RaftStorage) -> Iterator[Family]:

@@ -16,6 +16,7 @@ from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM
 from etcdpy.backend.committer import call_all, ignore
 from etcdpy.backend.metrics import BackendMetrics
 from etcdpy.backend.reader import AFTER
+from etcdpy.backend.tally import record_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -52,12 +53,14 @@ class Database:
         self.index = 0
         self.term = 0
         self.digest = 0
+        self.live_bytes = self.peak_bytes = 0
 
     def copy(self) -> Database:
         """Return a snapshot."""
         other = Database()
         other.buckets = [dict(bucket) for bucket in self.buckets]
         other.index, other.term, other.digest = self.index, self.term, self.digest
+        other.live_bytes = other.peak_bytes = self.live_bytes
         return other
 
     def get(self, bucket: int, key: bytes) -> bytes | None:
@@ -75,10 +78,17 @@ class Database:
     def apply(self, changes: list[Change]) -> None:
         """Write one batch."""
         for bucket, key, value in changes:
+            if bucket == _KEY:
+                self.live_bytes += _counted(key, value) - _counted(key, self.buckets[bucket].get(key))
             if value is None:
                 self.buckets[bucket].pop(key, None)
             else:
                 self.buckets[bucket][key] = value
+        self.peak_bytes = max(self.peak_bytes, self.live_bytes)
+
+
+def _counted(key: bytes, value: bytes | None) -> int:
+    return 0 if value is None else record_bytes(len(key) + len(value))
 
 
 class RecordWatcher(Protocol):
@@ -100,9 +110,7 @@ class MemoryBackend:
         touched_rows: counts the rows that are scanned and the records that are written.
     """
 
-    size_bytes = 0
-    size_in_use_bytes = 0
-    quota_bytes = live_bytes = 0
+    growth_bytes = 0
     failure: BackendError | None = None
     path = Path("/member/snap/db")
     pending_operations = open_operations = 0
@@ -132,6 +140,7 @@ class MemoryBackend:
         self.consistent_term = database.term
         self.digest = database.digest
         self.touched_rows = 0
+        self._defragmentations = 0
         self._hidden: _View | None = None
 
     # Reads and writes.
@@ -241,8 +250,36 @@ class MemoryBackend:
         self.failure = BackendClosed("the database was replaced")
 
     def defragment(self, done: Done) -> None:
-        """Call `done` after the time of one batch. Memory needs no defragmentation."""
-        self._submit(lambda: done(self.failure))
+        """Free the space of removed records, and call `done`, after the time of one batch."""
+
+        def end() -> None:
+            self._defragmentations -= 1
+            self._database.peak_bytes = self._database.live_bytes
+            done(self.failure)
+
+        self._defragmentations += 1
+        self._submit(end)
+
+    @property
+    def is_defragmenting(self) -> bool:
+        return self._defragmentations > 0
+
+    @property
+    def quota_bytes(self) -> int:
+        return self._database.peak_bytes
+
+    @property
+    def live_bytes(self) -> int:
+        return self._database.live_bytes
+
+    size_bytes = quota_bytes
+    size_in_use_bytes = defragmented_bytes = live_bytes
+
+    def keep_free(self, size_bytes: int) -> None:
+        """Do nothing: a defragmentation makes no copy."""
+
+    def keep_spare(self) -> None:
+        """Do nothing: a flush never fails."""
 
     def set_consistent(self, index: int, term: int) -> None:
         self.consistent_index = index

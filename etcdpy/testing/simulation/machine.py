@@ -39,9 +39,11 @@ if TYPE_CHECKING:
 
     from etcdpy.backend import Backend
     from etcdpy.backend.metrics import BackendMetrics
+    from etcdpy.backend.volume import Volume
     from etcdpy.cluster.bootstrap import Cluster
     from etcdpy.config.settings import Config
     from etcdpy.raft.messages import Message, Ready
+    from etcdpy.server.space.actions import Action
     from etcdpy.testing.simulation.checkers import RaftChecker, StoreChecker
     from etcdpy.testing.simulation.clock import SimClock
     from etcdpy.testing.simulation.network import SimNetwork
@@ -192,6 +194,8 @@ class Machine:
         self.during_save: Callable[[], None] | None = None
         """Called once during the next save, to inject a fault at that moment."""
         self.starts = 0
+        self.volumes: dict[str, Volume] = {}
+        """What the member finds out about the volumes of `snap` and `wal`. They do not limit the disk."""
 
     def start(self) -> Process:
         """Start a new process from the data on disk."""
@@ -289,6 +293,7 @@ class Process:
             scheduler=Scheduler(self._call_step, world.clock.time, rows_max=world.rows_max, slice_s=0.0),
             limits=world.limits,
             extension=V2Extension,
+            volume_of=lambda directory: machine.volumes.get(directory.name),
         )
         self.runtime = runtime = Runtime(machine.config, world.log, machine.cluster, platform, CheckedMember)
         self.member = runtime.member
@@ -301,8 +306,12 @@ class Process:
         self.peers = SimPeers(self)
         runtime.connect(self, self.peers, self.peers, self.peers)
         self.api = self.peer_api.api = runtime.api
+        self.member.background.space.actions.on_action = self._count_action
         self.raft_loop = runtime.raft_loop
         self.raft_loop.wake()
+
+    def _count_action(self, action: Action) -> None:
+        self.world.events[f"self-maintenance: {action.name.lower()}"] += 1
 
     def _unix_ns(self) -> int:
         # Each start gets its own millisecond; otherwise request ids would repeat.

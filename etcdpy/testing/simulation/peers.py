@@ -14,6 +14,7 @@ from etcdpy.peer.leader_requests import LeaderRequests, parse_hash, serve_reques
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft.messages import Message, MessageType
 from etcdpy.server.snapshots import describe
+from etcdpy.server.space.reports import SpaceReport
 from etcdpy.v2.extension import V2Extension
 
 if TYPE_CHECKING:
@@ -198,3 +199,18 @@ class SimPeers(LeaderRequests):
             done({id_: parse_hash(body) for id_, (_, body) in answers.items()})
 
         self._request_from_all(lambda other, answer: other.peer_api.hash_kv(revision, answer), answered)
+
+    def fetch_space(
+        self, done: Callable[[Mapping[int, SpaceReport | None]], None], *, needs_size: bool
+    ) -> None:
+        """Fetch the report of each other member about its space."""
+
+        def answered(answers: dict[int, tuple[int, bytes]]) -> None:
+            done(
+                {
+                    id_: SpaceReport.from_response(*answer) if answer[0] else None
+                    for id_, answer in answers.items()
+                }
+            )
+
+        self._request_from_all(lambda other, answer: answer(200, other.peer_api.space_json()), answered)

@@ -23,6 +23,9 @@ from etcdpy.cluster import Member
 from etcdpy.cluster.bootstrap import Cluster, new_cluster
 from etcdpy.config.settings import Config
 from etcdpy.raft.messages import Message, Role
+from etcdpy.server.apply.alarms import NOSPACE
+from etcdpy.server.space.own_alarm import Cause
+from etcdpy.server.space.reports import has_room
 from etcdpy.testing.simulation import bulk
 from etcdpy.testing.simulation.checkers import RaftChecker, StoreChecker, Violation
 from etcdpy.testing.simulation.clients import Client, GroupClient, History, Workload
@@ -38,6 +41,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from etcdpy.proto import rpc_pb2 as pb
+    from etcdpy.server.member import Member as RunningMember
     from etcdpy.testing.simulation.backend import Database
 
 TRACE_EVENTS = 60
@@ -47,6 +51,9 @@ CALM_S = 60.0
 LEASE_CLIENTS = 4
 # One of so many seeds has no other fault than reset connections.
 RESET_SEEDS = 7
+# One of so many seeds has a quota that the clients reach, and self-maintenance with short waiting times.
+QUOTA_SEEDS = 5
+MAINTENANCE_TIME_SCALE = 0.05
 
 
 class Failed(Exception):
@@ -109,7 +116,10 @@ class Simulator:
             LeaseClient(self.world, choose, election_s, is_exact=self._only_resets)
             for _ in range(LEASE_CLIENTS)
         ]
-        self.history_operator = HistoryOperator(self.world, choose, rng.choice((0.1, 0.5)))
+        # With a small quota, the operator leaves most of the work to the members.
+        self.history_operator = HistoryOperator(
+            self.world, choose, 2.0 if self._quota_bytes else rng.choice((0.1, 0.5))
+        )
         self.operators: list[Operator] = [self.history_operator]
         if rng.random() < 0.5:
             self.operators.append(AuthOperator(self.world, choose, rng.choice((0.05, 0.2))))
@@ -166,6 +176,11 @@ class Simulator:
         self._only_resets = self.seed % RESET_SEEDS == 0
         if self._only_resets:
             self._choose_resets()
+        self._quota_bytes, self._compacts_on_quota = 0, False
+        if self.seed % QUOTA_SEEDS == QUOTA_SEEDS - 1:
+            self._quota_bytes = rng.choice((1500, 3000, 8000))
+            self._compacts_on_quota = rng.random() < 0.6
+            self.world.limits = replace(self.world.limits, maintenance_time_scale=MAINTENANCE_TIME_SCALE)
 
     def _choose_resets(self) -> None:
         """Only make living leaders look dead. Network and disks are quick, so leases are checked exactly."""
@@ -207,6 +222,8 @@ class Simulator:
             compaction_batch_limit=7,
             compact_hash_check_time_s=1.0,
             feature_gates=self._gates,
+            quota_backend_bytes=self._quota_bytes,
+            compact_on_quota=self._compacts_on_quota,
             initial_cluster_state=state,
         )
 
@@ -509,7 +526,7 @@ class Simulator:
                 self._refused(member_id)
 
     def _is_calm(self) -> bool:
-        """Return whether all members run and are equal, and no compaction or lease is pending."""
+        """Return whether all members run and are equal, and no compaction, lease or alarm is pending."""
         processes = [machine.process for machine in self.machines.values()]
         members = [process.member for process in processes if process is not None]
         if len(members) != len(processes):
@@ -526,6 +543,7 @@ class Simulator:
             and {member.id for member in members[0].state.membership.members} == set(self.machines)
             and not any(member.state.store.compactor.is_pending for member in members)
             and not (self._awaits_leases and any(len(member.state.lessor) for member in members))
+            and not _must_clear_alarm(members)
         )
 
     def _positions(self) -> list[str]:
@@ -543,7 +561,8 @@ class Simulator:
             assert process is not None, f"{machine.name} does not run"
             if process.member.applied_index != last:
                 raise Violation(f"{machine.name} rests at {process.member.applied_index}, not {last}")
-            if alarms := process.member.state.alarms.list():
+            alarms = process.member.state.alarms.list()
+            if any(alarm.alarm != NOSPACE or not self._quota_bytes for alarm in alarms):
                 raise Violation(f"{machine.name} has raised {alarms}")
             self.history_operator.hash(process)
             contents.append(dict(process.member.state.backend.items(Bucket.KEY)))
@@ -558,6 +577,13 @@ class Simulator:
 # The faults, with their highest weight in a run.
 _FAULTS = {"crash": 3, "blackout": 2, "partition": 8, "pause": 3, "transfer": 3, "disk": 2, "full": 2}
 _NAMES = [*_FAULTS, "reset"]
+
+
+def _must_clear_alarm(members: list[RunningMember]) -> bool:
+    """Return whether a member still has the alarm for its quota, although the data of all would fit."""
+    return any(member.background.space.alarm.cause is Cause.QUOTA for member in members) and all(
+        has_room(member.state.backend.live_bytes, member.state.quota.limit_bytes) for member in members
+    )
 
 
 def _format_event(event: tuple[Any, ...]) -> str:

@@ -1,0 +1,1 @@
+"""How a member looks after its own space: volumes, alarms, defragmentation and compaction at the quota."""

@@ -1,0 +1,146 @@
+"""Decides when a member defragments by itself.
+
+The gain is judged by the bytes of the records, not by free pages: a compaction leaves most pages partly
+filled. Members see the same gain at the same time, so each waits for its turn, the leader last, and does not
+start while another one works.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.proto.sizes import human_bytes
+from etcdpy.server.apply.alarms import NOSPACE
+from etcdpy.server.background.defragmentation import defragment
+from etcdpy.server.space.actions import Action
+from etcdpy.server.space.reports import ROOM_SHARE, has_room
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from etcdpy.backend import BackendError
+    from etcdpy.server.member import Member
+    from etcdpy.server.space.actions import Actions
+    from etcdpy.server.space.reports import PeerSpace, SpaceReport
+
+# A defragmentation is due if it frees this share of the file, and at least these bytes,
+FILE_SHARE_MIN = 0.45
+FILE_BYTES_MIN = 8 << 20
+# or if the counted size is above this share of the quota, and it frees that share of the quota.
+NEAR_QUOTA_SHARE = 0.8
+QUOTA_SHARE_MIN = 0.1
+
+CHECK_S = 1.0
+# The gain must last so long, because new writes may fill the free pages again. Less when it is urgent.
+SETTLE_S = 10.0
+URGENT_SETTLE_S = 2.0
+# Time between the turns of two members.
+TURN_S = 1.0
+# The pause after a defragmentation doubles as long as the next one is due soon after it: the file has grown
+# back, or has not shrunk. An urgent one does not wait for this, unless the last one has failed.
+PAUSE_S_MIN = 30.0
+PAUSE_S_MAX = 6 * 3600.0
+# The pause starts anew after so long without a gain. Kubernetes frees space every five minutes.
+CALM_S = 900.0
+
+
+class AutoDefragmentation:
+    """Starts the automatic defragmentations of one member.
+
+    Args:
+        scale: factor of all waiting times.
+
+    Attributes:
+        is_busy: whether one is running, or about to start.
+    """
+
+    def __init__(self, member: Member, peers: PeerSpace, actions: Actions, scale: float) -> None:
+        self._member = member
+        self._peers = peers
+        self._actions = actions
+        self._scale = scale
+        self.is_busy = False
+        self._check_at = 0.0
+        self._due_since: float | None = None
+        self._last_due_at = 0.0
+        self._pause_s = 0.0
+        self._paused_until = 0.0
+        self._urgent_paused_until = 0.0
+
+    def tick(self, now: float) -> None:
+        if self.is_busy or now < self._check_at:
+            return
+        self._check_at = now + CHECK_S * self._scale
+        if not self._reason():
+            self._due_since = None
+            if now - self._last_due_at > CALM_S * self._scale:
+                self._pause_s = 0.0
+            return
+        self._last_due_at = now
+        if self._due_since is None:
+            self._due_since = now
+        if self._is_urgent():
+            start_at = max(self._due_since + URGENT_SETTLE_S * self._scale, self._urgent_paused_until)
+        else:
+            start_at = max(self._due_since + SETTLE_S * self._scale, self._paused_until)
+        if now >= start_at + self._turn_s() and self._is_idle():
+            self.is_busy = True  # two members that ask at the same time both wait
+            self._peers.fetch_space(self._start, needs_size=False)
+
+    def _reason(self) -> str:
+        """Return why a defragmentation is due, "" if it is not."""
+        backend, quota = self._member.state.backend, self._member.state.quota.limit_bytes
+        size, gain = backend.quota_bytes, backend.quota_bytes - backend.live_bytes
+        if self._is_urgent() or (0 < NEAR_QUOTA_SHARE * quota <= size and gain >= QUOTA_SHARE_MIN * quota):
+            return (
+                f"the database is at {size / quota:.0%} of its quota, and {human_bytes(gain)} of it are free"
+            )
+        gain = backend.size_bytes - backend.defragmented_bytes
+        if gain >= max(FILE_SHARE_MIN * backend.size_bytes, FILE_BYTES_MIN):
+            return f"about {human_bytes(gain)} of the file's {human_bytes(backend.size_bytes)} are free"
+        return ""
+
+    def _is_urgent(self) -> bool:
+        """Return whether only its free space keeps this member above `ROOM_SHARE` of its quota."""
+        state = self._member.state
+        size, live, quota = state.backend.quota_bytes, state.backend.live_bytes, state.quota.limit_bytes
+        if has_room(size, quota):
+            return False
+        if state.alarms.is_active(NOSPACE):
+            return has_room(live, quota)
+        return live < (ROOM_SHARE - QUOTA_SHARE_MIN) * quota
+
+    def _turn_s(self) -> float:
+        member = self._member
+        ids = sorted((one.id == member.leader_id, one.id) for one in member.state.membership.members)
+        own = (member.member_id == member.leader_id, member.member_id)
+        return TURN_S * self._scale * sum(other < own for other in ids)
+
+    def _is_idle(self) -> bool:
+        """Return whether no other work of this member should end first."""
+        member, state = self._member, self._member.state
+        is_compacting = state.store.compactor.is_pending
+        return not (is_compacting or member.outgoing_snapshots or state.backend.is_defragmenting)
+
+    def _start(self, reports: Mapping[int, SpaceReport | None]) -> None:
+        member, reason = self._member, self._reason()
+        # While writes are refused, waiting for the other members would only prolong the outage.
+        must_wait = not member.state.alarms.is_active(NOSPACE) and any(
+            report is not None and report.is_defragmenting for report in reports.values()
+        )
+        started_at = member.clock()
+        if must_wait or not reason or member.is_stopped or not self._is_idle():
+            self.is_busy = False
+            self._check_at = started_at + CHECK_S * self._scale + self._turn_s()
+            return
+        self._actions.record(Action.DEFRAGMENT, reason)
+        defragment(member.state.backend, member.log, member.clock, lambda error: self._end(started_at, error))
+
+    def _end(self, started_at: float, error: BackendError | None) -> None:
+        now = self._member.clock()
+        self.is_busy, self._due_since = False, None
+        self._pause_s = min(max(2 * self._pause_s, PAUSE_S_MIN * self._scale), PAUSE_S_MAX * self._scale)
+        self._paused_until = now + self._pause_s
+        self._urgent_paused_until = (
+            now + (now - started_at) + (0 if error is None else PAUSE_S_MIN * self._scale)
+        )

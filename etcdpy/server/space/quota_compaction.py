@@ -1,0 +1,205 @@
+"""`--compact-on-quota`: compacts the oldest history before the quota is reached.
+
+A compaction at a revision removes the records that later ones up to it have replaced. So the links, which are
+in the order of revisions, show what each revision would free, and the search reads only the history.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import deque
+from operator import itemgetter
+from typing import TYPE_CHECKING
+
+from etcdpy.backend import Bucket
+from etcdpy.backend.reader import AFTER
+from etcdpy.backend.tally import record_bytes
+from etcdpy.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.sizes import human_bytes
+from etcdpy.server.apply.alarms import NOSPACE
+from etcdpy.server.space.actions import Action
+from etcdpy.server.space.reports import has_room
+
+if TYPE_CHECKING:
+    from etcdpy.backend import BackendError
+    from etcdpy.mvcc import Store
+    from etcdpy.server.member import Member
+    from etcdpy.server.proposals import Result
+    from etcdpy.server.space.actions import Actions
+
+# Shares of the quota. The leader compacts when the data will reach the first one within `AHEAD_S`. The other
+# members leave it some time, but it may be etcd, or lack the flag, or have a larger quota.
+START_SHARE = 0.8
+FOLLOWER_START_SHARE = 0.85
+# A compaction aims at this, but leaves half of the history, which watchers may still need.
+TARGET_SHARE = 0.6
+# It takes more than half to stay below the first share, or to get below the second while writes are refused.
+SAFE_SHARE = 0.93
+RESUME_SHARE = 0.85
+# No compaction frees less, unless writes are refused.
+GAIN_SHARE_MIN = 0.02
+AHEAD_S = 1.0
+# The pause after a search that has found too little, as a multiple of its duration and at least.
+PAUSE_RATIO = 10
+PAUSE_S_MIN = 0.5
+# A step of the search also ends after reading so much.
+STEP_BYTES = 4 << 20
+# The search remembers about so many revisions.
+MARKS = 1024
+
+
+class HistorySearch:
+    """Adds up, in steps, what compactions at the revisions of a store would free.
+
+    Attributes:
+        freed_bytes: the sum so far. The search ends when it has reached `enough_bytes`.
+        last_revision: where it ends otherwise.
+    """
+
+    def __init__(self, store: Store, enough_bytes: int) -> None:
+        self.store = store
+        self.compact_revision = store.compact_revision
+        self.freed_bytes = 0
+        self._enough_bytes = enough_bytes
+        self._position = encode_main(max(store.compact_revision, 0) + 1)
+        self.last_revision = store.revision
+        # Revisions, each with what it frees at least.
+        self._marks: list[tuple[int, int]] = []
+        self._revision = 0
+
+    def step(self, rows_max: int) -> bool:
+        """Read some links and their records. Return whether there are more."""
+        backend, start_bytes = self.store.backend, self.freed_bytes
+        rows, next_start = backend.page(
+            Bucket.LINKS, self._position, encode_main(self.last_revision + 1), rows_max
+        )
+        for revision, replaced in rows:
+            self._revision = main_of(revision)
+            self._count(replaced[:REVISION_BYTES])
+            if self._count(revision + TOMBSTONE_MARK):  # only a later compaction removes it
+                self._revision = min(self._revision + 1, self.last_revision)
+            marked_bytes = self._marks[-1][1] if self._marks else 0
+            if self.freed_bytes - marked_bytes > self._enough_bytes // MARKS:
+                self._marks.append((self._revision, self.freed_bytes))
+            if self.freed_bytes - start_bytes > STEP_BYTES:
+                next_start = revision + AFTER
+                break
+        self._position = next_start or b""
+        return next_start is not None and self.freed_bytes < self._enough_bytes
+
+    def revision_for(self, wanted_bytes: int) -> int:
+        """Return the oldest revision that frees so much, or else the one that frees all that was found."""
+        place = bisect_left(self._marks, wanted_bytes, key=itemgetter(1))
+        return self._marks[place][0] if place < len(self._marks) else self._revision
+
+    def _count(self, record: bytes) -> bool:
+        """Add the size of a record. Return whether it exists."""
+        value = self.store.backend.get(Bucket.KEY, record)
+        if value is not None:
+            self.freed_bytes += record_bytes(len(record) + len(value))
+        return value is not None
+
+
+class QuotaCompaction:
+    """Proposes the compactions of one member.
+
+    Args:
+        scale: factor of the pauses.
+    """
+
+    def __init__(self, member: Member, actions: Actions, scale: float) -> None:
+        self._member = member
+        self._actions = actions
+        self._scale = scale
+        self._sizes: deque[tuple[float, int]] = deque()  # of the last `AHEAD_S`, with their times
+        self._is_busy = False
+        self._started_at = 0.0
+        self._paused_until = 0.0
+        self._fruitless = 0, False  # revision and `_is_refusing` of the last search without a result
+        self._search: HistorySearch | None = None
+        self._job = member.scheduler.job(
+            "quota_compaction", self._step, lambda: int(self._search is not None)
+        )
+
+    def tick(self, now: float) -> None:
+        state = self._member.state
+        self._sizes.append((now, state.backend.live_bytes))
+        while now - self._sizes[0][0] > AHEAD_S:
+            self._sizes.popleft()
+        if self._is_busy or now < self._paused_until or not self._is_due():
+            return
+        self._is_busy, self._started_at = True, now
+        compact_revision = state.store.compact_revision
+        # The size does not show what the last compaction has freed until that is flushed.
+        state.backend.flush(lambda error: self._begin(compact_revision, error))
+
+    def _is_due(self) -> bool:
+        member, state = self._member, self._member.state
+        live, quota = state.backend.live_bytes, state.quota.limit_bytes
+        if quota < 0 or not member.leader_id or state.store.compactor.is_pending:
+            return False
+        if (state.store.revision, self._is_refusing()) == self._fruitless:
+            return False
+        if not member.is_leader:
+            return live >= FOLLOWER_START_SHARE * quota
+        growth = max(live - min(size for _, size in self._sizes), 0)
+        return live + growth >= START_SHARE * quota and live > (TARGET_SHARE + 2 * GAIN_SHARE_MIN) * quota
+
+    def _is_refusing(self) -> bool:
+        """Return whether an alarm stops the writes, and this member has too much data for it to end."""
+        state = self._member.state
+        return state.alarms.is_active(NOSPACE) and not has_room(
+            state.backend.live_bytes, state.quota.limit_bytes
+        )
+
+    def _begin(self, compact_revision: int, error: BackendError | None) -> None:
+        state = self._member.state
+        if error is None and state.store.compact_revision == compact_revision and self._is_due():
+            self._search = HistorySearch(state.store, 2 * self._excess_bytes(TARGET_SHARE))
+            self._job.wake()
+        else:
+            self._is_busy = False
+
+    def _excess_bytes(self, share: float) -> int:
+        state = self._member.state
+        return int(state.backend.live_bytes - share * state.quota.limit_bytes)
+
+    def _step(self) -> bool:
+        search, store = self._search, self._member.state.store
+        assert search is not None, "no search is running"
+        if search.store is not store or search.compact_revision != store.compact_revision:
+            self._search, self._is_busy = None, False  # a snapshot or another compaction has come first
+        elif search.step(self._member.scheduler.rows_max):
+            return True
+        else:
+            self._search = None
+            self._propose(search)
+        return False
+
+    def _propose(self, search: HistorySearch) -> None:
+        member, state = self._member, self._member.state
+        live, quota, history = state.backend.live_bytes, state.quota.limit_bytes, search.freed_bytes
+        is_refusing = self._is_refusing()
+        necessary = self._excess_bytes(RESUME_SHARE if is_refusing else SAFE_SHARE)
+        wanted = min(self._excess_bytes(TARGET_SHARE), max(history // 2, necessary), history)
+        if wanted <= (0 if is_refusing else GAIN_SHARE_MIN * quota):
+            self._fruitless = search.last_revision, is_refusing
+            self._pause()
+            return
+        revision = search.revision_for(wanted)
+
+        def compacted(result: Result) -> None:
+            if result.error is not None:
+                self._pause()
+                return
+            self._is_busy = False
+            reason = f"the data is at {live / quota:.0%} of the quota"
+            self._actions.record(Action.COMPACT, reason, revision=revision, freed=human_bytes(wanted))
+
+        member.propose_internal("compaction", pb.CompactionRequest(revision=revision), compacted)
+
+    def _pause(self) -> None:
+        now = self._member.clock()
+        self._is_busy = False
+        self._paused_until = now + max(PAUSE_RATIO * (now - self._started_at), PAUSE_S_MIN) * self._scale

@@ -1,0 +1,54 @@
+"""Assembles the tasks by which a member looks after its space, and runs those that its flags allow."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.server.space.actions import Actions
+from etcdpy.server.space.alarm_clearing import AlarmClearing
+from etcdpy.server.space.auto_defragmentation import AutoDefragmentation
+from etcdpy.server.space.own_alarm import OwnAlarm
+from etcdpy.server.space.quota_compaction import QuotaCompaction
+from etcdpy.server.space.reports import SpaceReport
+from etcdpy.server.space.volumes import VolumeMonitor
+
+if TYPE_CHECKING:
+    from etcdpy.server.disk.log_writer import RaftStorage
+    from etcdpy.server.member import Member
+    from etcdpy.server.platform import Platform
+    from etcdpy.server.space.reports import PeerSpace
+
+
+class Space:
+    """The tasks of one member. None of them decides whether a committed entry is applied."""
+
+    def __init__(self, member: Member, storage: RaftStorage, peers: PeerSpace, platform: Platform) -> None:
+        self._member = member
+        scale = platform.limits.maintenance_time_scale
+        self.actions = Actions(member.log)
+        self.alarm = OwnAlarm(member)
+        self.volumes = VolumeMonitor(member, storage, peers, self.alarm, self.actions, platform.volume_of)
+        self._clearing = AlarmClearing(member, peers, self.alarm, self.actions, scale)
+        self._defragmentation = AutoDefragmentation(member, peers, self.actions, scale)
+        self._compaction = (
+            QuotaCompaction(member, self.actions, scale) if member.config.compact_on_quota else None
+        )
+
+    def tick(self, now: float) -> None:
+        """Start what is due. Called once in a heartbeat interval."""
+        self.volumes.tick(now)
+        self._clearing.tick(now)
+        if self._compaction is not None:
+            self._compaction.tick(now)
+        if self._member.config.auto_maintenance:
+            self._defragmentation.tick(now)
+
+    def report(self) -> SpaceReport:
+        """Return what the other members need to know."""
+        state = self._member.state
+        return SpaceReport(
+            state.backend.quota_bytes,
+            state.quota.limit_bytes,
+            self.volumes.writable_bytes,
+            state.backend.is_defragmenting or self._defragmentation.is_busy,
+        )

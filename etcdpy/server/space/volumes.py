@@ -1,0 +1,214 @@
+"""Watches the free space on the volumes of the database and the log.
+
+A member ends when it cannot write. That costs nothing but the member while the others have a quorum, whereas
+NOSPACE would stop all writes. Otherwise it raises the alarm in time, so that reads go on. It then refuses
+writes before it proposes them, because refused entries would fill the log, too.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.backend.volume import SPARE_BYTES
+from etcdpy.proto.sizes import human_bytes
+from etcdpy.server.apply.quota import estimate_size
+from etcdpy.server.space.actions import Action
+from etcdpy.server.space.own_alarm import Cause
+from etcdpy.server.startup.bootstrap import layout
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+    from pathlib import Path
+
+    from etcdpy.backend.volume import Volume
+    from etcdpy.server.apply.quota import SizedRequest
+    from etcdpy.server.disk.log_writer import RaftStorage
+    from etcdpy.server.member import Member
+    from etcdpy.server.space.actions import Actions
+    from etcdpy.server.space.own_alarm import OwnAlarm
+    from etcdpy.server.space.reports import PeerSpace, SpaceReport
+
+DATA, WAL = "data", "wal"
+# A volume is reported below this share of free space, unless so many quotas still fit.
+WARNING_SHARE = 0.2
+WARNING_QUOTAS = 4
+# The warning is repeated after this time, and whenever half of the rest is gone.
+WARNING_S = 600.0
+# With more than this on both volumes, no writes of one heartbeat interval can fill them.
+PLENTY_BYTES = 1 << 30
+# Kept for what continues during an alarm, such as deletes and compactions: a share of the database's volume,
+RESERVE_SHARE = 0.02
+RESERVE_BYTES_MIN = 1 << 20
+RESERVE_BYTES_MAX = 256 << 20
+# and a share of the log's last segment.
+LOG_RESERVE_SHARE = 1 / 16
+# A defragmentation leaves room for the next segment when this share of the current one is left.
+NEXT_SEGMENT_SHARE = 0.25
+# A request adds up to this multiple of its size to the database file.
+FILE_FACTOR = 2
+# A member with less room than this may end together with this one.
+PEER_BYTES_MIN = 16 << 20
+PEERS_CHECK_S = 2.0
+# The quorum must have depended on this member for so long, because connections take a moment after a start.
+NEEDED_S_MIN = 2.0
+
+
+class VolumeMonitor:
+    """Reports volumes that fill up, keeps defragmentations from filling them, and stops writes in time.
+
+    Attributes:
+        by_name: the volumes whose size is known.
+        writable_bytes: the size of the requests for which there is room, None if there is plenty.
+    """
+
+    def __init__(
+        self,
+        member: Member,
+        storage: RaftStorage,
+        peers: PeerSpace,
+        alarm: OwnAlarm,
+        actions: Actions,
+        volume_of: Callable[[Path], Volume | None],
+    ) -> None:
+        self._member = member
+        self._storage = storage
+        self._peers = peers
+        self._alarm = alarm
+        self._actions = actions
+        self._volume_of = volume_of
+        where = layout(member.config)
+        self._directories = {DATA: where.snap_dir, WAL: where.wal_dir}
+        self.by_name: dict[str, Volume] = {}
+        self.writable_bytes: int | None = None
+        self._warnings: dict[str, tuple[float, int]] = {}  # time and free space of the last one
+        self._copy_gives_way = False  # whether a running defragmentation fails before room is missing
+        self._needed_since: float | None = None
+        self._peers_due_at: float | None = 0.0  # None while they are asked
+        # For each other member, the size of this member's file at which that one has no room either.
+        self._peer_limits: dict[int, int] = {}
+
+    def tick(self, now: float) -> None:
+        member = self._member
+        writable = self._measure()
+        self._warn(now)
+        if writable is None:
+            member.is_short_of_disk, self._needed_since = False, None
+            return
+        if writable > SPARE_BYTES:
+            member.state.backend.keep_spare()
+        if self._peers_due_at is not None and now >= self._peers_due_at:
+            self._peers_due_at = None
+            self._peers.fetch_space(self._note_peers, needs_size=False)
+        if not self._is_needed_for_quorum():
+            self._needed_since = None
+        elif self._needed_since is None:
+            self._needed_since = now
+        member.is_short_of_disk = self._needed_since is not None and (
+            member.node.is_alone or now - self._needed_since >= NEEDED_S_MIN
+        )
+        if member.is_short_of_disk and writable < 0 and not self._copy_gives_way:
+            self._raise_alarm()
+
+    def admit(self, request: SizedRequest) -> bool:
+        """Return whether there is room for a new request. If not, propose the alarm."""
+        size, writable = estimate_size(request), self.writable_bytes
+        if not size:
+            return True
+        if writable is not None and writable < size:
+            writable = self._measure()  # earlier requests may have needed less than their estimates
+        if writable is None:
+            return True
+        if writable < size and not self._copy_gives_way:
+            self._raise_alarm()
+            return False
+        self.writable_bytes = writable - size
+        return True
+
+    def _measure(self) -> int | None:
+        """Look up the volumes. Set and return `writable_bytes`."""
+        found = {name: self._volume_of(directory) for name, directory in self._directories.items()}
+        self.by_name = {name: volume for name, volume in found.items() if volume is not None}
+        data, wal = found[DATA], found[WAL]
+        if data is None or wal is None:
+            self.writable_bytes = None
+            return None
+        member, backend = self._member, self._member.state.backend
+        reserve = min(max(int(RESERVE_SHARE * data.size_bytes), RESERVE_BYTES_MIN), RESERVE_BYTES_MAX)
+        if min(data.available_bytes, wal.available_bytes) > PLENTY_BYTES:
+            backend.keep_free(PLENTY_BYTES // 2)
+            self.writable_bytes = None
+            return None
+        # Free pages replace a part of the reserve, so that writes can continue after a compaction.
+        reserve -= min(backend.size_bytes - backend.size_in_use_bytes, reserve // 2)
+        pending, is_shared = member.pending_bytes, data.device == wal.device
+        unwritten = backend.growth_bytes + FILE_FACTOR * pending
+        room = data.available_bytes - reserve - unwritten
+        left, segment = self._storage.segment_room
+        # After a full segment the next one is being made, and may already be missing from the free space.
+        log_room = (left if left > 0 else segment) - pending - int(LOG_RESERVE_SHARE * segment)
+        if is_shared:
+            writable = max(min(room // FILE_FACTOR, log_room), (room - segment) // (FILE_FACTOR + 1))
+        else:
+            log_room += wal.available_bytes // segment * segment
+            writable = min(room // FILE_FACTOR, log_room)
+        if self._alarm.cause is Cause.VOLUME:  # a defragmentation may use the reserve now
+            backend.keep_free(unwritten + SPARE_BYTES // 2)
+            self._copy_gives_way = False
+        else:
+            is_segment_due = is_shared and left < NEXT_SEGMENT_SHARE * segment
+            backend.keep_free(unwritten + reserve + (segment if is_segment_due else 0))
+            self._copy_gives_way = backend.is_defragmenting and (is_shared or log_room > 0)
+        self.writable_bytes = writable
+        return writable
+
+    def _warn(self, now: float) -> None:
+        quota, segment = self._member.state.quota.limit_bytes, self._storage.segment_room[1]
+        for name, volume in self.by_name.items():
+            free = volume.available_bytes
+            is_low = free < WARNING_SHARE * volume.size_bytes and (
+                quota < 0 or free < WARNING_QUOTAS * quota + PLENTY_BYTES
+            )
+            if name == WAL and is_low and DATA in self.by_name and self.by_name[DATA].device == volume.device:
+                continue  # reported as the volume of the database
+            if not is_low and (name != WAL or free >= segment):
+                continue
+            warned_at, warned_free = self._warnings.get(name, (now - WARNING_S, 0))
+            if now >= warned_at + WARNING_S or free < warned_free // 2:
+                self._warnings[name] = now, free
+                self._member.log.warn(
+                    "volume is running out of disk space",
+                    path=str(self._directories[name]),
+                    available=human_bytes(free),
+                    available_bytes=free,
+                    size_bytes=volume.size_bytes,
+                )
+
+    def _note_peers(self, reports: Mapping[int, SpaceReport | None]) -> None:
+        self._peers_due_at = self._member.clock() + PEERS_CHECK_S
+        size = self._member.state.backend.size_bytes
+        self._peer_limits = {
+            member_id: size + report.writable_bytes - PEER_BYTES_MIN
+            for member_id, report in reports.items()
+            if report is not None and report.writable_bytes is not None
+        }
+
+    def _is_needed_for_quorum(self) -> bool:
+        """Return whether the voters that are connected and have room would be too few without this one."""
+        member = self._member
+        voters, size = member.node.conf_state.voters, member.state.backend.size_bytes
+        others = sum(
+            member.connections.active_since(voter) is not None and size <= self._peer_limits.get(voter, size)
+            for voter in voters
+            if voter != member.member_id
+        )
+        return member.member_id in voters and others <= len(voters) // 2
+
+    def _raise_alarm(self) -> None:
+        if self._alarm.cause >= Cause.VOLUME or self._alarm.is_raising or not self._member.leader_id:
+            return
+        self._actions.record(
+            Action.RAISE_ALARM,
+            "further writes would end this member, and the cluster has no quorum without it",
+            **{f"{name}_available_bytes": volume.available_bytes for name, volume in self.by_name.items()},
+        )
+        self._alarm.raise_for_volume()

@@ -1,0 +1,66 @@
+"""Three simulated members with what the tests of quota and volumes need: writes, alarms, restarts, a log."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+from unittest.mock import patch
+
+from etcdpy.logs.logger import Logger
+from etcdpy.proto import rpc_pb2 as pb
+from tests.server.three_members import ThreeMembers
+
+if TYPE_CHECKING:
+    from etcdpy.server.proposals import Result
+    from etcdpy.server.space.actions import Action
+    from etcdpy.server.space.own_alarm import Cause
+    from etcdpy.testing.simulation.machine import Process
+
+
+class SpaceCluster(ThreeMembers):
+    """Has a leader, and compacts nothing unless a test asks for it."""
+
+    def __init__(self, **settings: Any) -> None:
+        self.lines: list[dict[str, Any]] = []
+        log = SimpleNamespace(info=self._write, warn=self._write, error=self._write)
+        with patch.object(Logger, "silent", return_value=log):
+            super().__init__(**{"auto_compaction_retention": "0", "snapshot_count": 100_000, **settings})
+        self.elect()
+
+    def _write(self, message: str, **fields: Any) -> None:
+        self.lines.append({"msg": message, **fields})
+
+    def put(self, key: bytes, value: bytes = b"", count: int = 1) -> list[Result]:
+        """Propose puts at the leader all at once, and wait for their results."""
+        leader, results = self.elect(), []
+        for _ in range(count):
+            leader.member.propose(
+                "put", pb.PutRequest(key=key, value=value).SerializeToString(), results.append
+            )
+        leader.run_pending()
+        self.run_until(lambda: len(results) == count)
+        return results
+
+    def compact(self) -> None:
+        leader = self.elect()
+        self.propose(leader, "compaction", pb.CompactionRequest(revision=leader.member.state.store.revision))
+
+    def alarms(self) -> set[int]:
+        """Return the ids in the alarms that any member knows."""
+        return {member_id for one in self.processes for _, member_id in one.member.state.alarms.active}
+
+    def cause(self, process: Process) -> Cause:
+        return process.member.background.space.alarm.cause
+
+    def restart(self, process: Process) -> Process:
+        process.machine.crash()
+        started = self.processes[self.processes.index(process)] = process.machine.start()
+        return started
+
+
+def count(process: Process, action: Action) -> int:
+    return process.member.background.space.actions.counts[action]
+
+
+def logged(cluster: SpaceCluster, message: str) -> list[dict[str, Any]]:
+    return [line for line in cluster.lines if line["msg"] == message]

@@ -1,0 +1,107 @@
+"""A volume that fills up is reported, and stops the writes only if the quorum depends on its member."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdpy.backend.volume import Volume
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.space.actions import Action
+from etcdpy.server.space.own_alarm import Cause
+from tests.server.space_cluster import SpaceCluster, count, logged
+
+pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+
+MB = 1_000_000
+PUT = pb.PutRequest(key=b"key")
+WARNING = "volume is running out of disk space"
+
+
+def set_free(process, data: int, wal: int | None = None) -> None:
+    """Give a member a volume of 1 GB with so many free bytes, and maybe another one for its log."""
+    volume = Volume(1, 1000 * MB, data)
+    process.machine.volumes = {"snap": volume, "wal": volume if wal is None else Volume(2, 1000 * MB, wal)}
+
+
+def needed_leader() -> tuple[SpaceCluster, object]:
+    """Return a cluster that has lost a follower, and its leader."""
+    cluster = SpaceCluster()
+    leader = cluster.elect()
+    lost = cluster.others(leader)[0]
+    cluster.disconnect(lost, *cluster.others(lost))
+    return cluster, leader
+
+
+def test_the_log_warns_early_and_again_when_half_of_the_rest_is_gone() -> None:
+    cluster = SpaceCluster()
+    for free, warnings in ((210, 0), (190, 1), (150, 1), (90, 2)):
+        set_free(cluster.processes[0], free * MB)
+        cluster.run_for(0.3)
+        assert len(logged(cluster, WARNING)) == warnings
+    assert logged(cluster, WARNING)[-1]["available_bytes"] == 90 * MB
+
+
+def test_a_full_volume_raises_no_alarm_while_the_others_have_a_quorum() -> None:
+    cluster = SpaceCluster()
+    leader = cluster.elect()
+    set_free(leader, 0)
+    cluster.run_for(5)
+    assert leader.api.has_space(PUT)
+    assert not cluster.alarms()
+
+
+def test_volumes_that_fill_up_together_raise_the_alarm() -> None:
+    cluster = SpaceCluster()
+    for free in (30, 15):
+        assert not cluster.alarms()
+        for process in cluster.processes:
+            set_free(process, free * MB)
+        cluster.run_for(5)
+    assert len(cluster.alarms()) == 3
+
+
+def test_the_alarm_for_a_volume_stays_until_it_is_disarmed() -> None:
+    cluster, leader = needed_leader()
+    set_free(leader, 50 * MB)
+    cluster.run_for(3)
+    assert leader.api.has_space(PUT)
+    set_free(leader, 10 * MB)
+    cluster.run_for(1)
+    assert cluster.cause(leader) is Cause.VOLUME
+    assert not leader.api.has_space(PUT)
+    assert leader.api.has_space(pb.TxnRequest()), "it only reads"
+    cluster.propose(leader, "delete_range", pb.DeleteRangeRequest(key=b"key"))
+    set_free(leader, 900 * MB)
+    cluster.run_for(25)
+    assert cluster.cause(leader) is Cause.VOLUME
+    assert count(leader, Action.RAISE_ALARM) == 1
+    alarm = pb.AlarmRequest(action="DEACTIVATE", memberID=leader.member.member_id, alarm="NOSPACE")
+    cluster.propose(leader, "alarm", alarm)
+    assert leader.api.has_space(PUT)
+    cluster.propose(leader, "put", PUT)
+
+
+def test_writes_between_two_ticks_cannot_fill_the_volume() -> None:
+    cluster, leader = needed_leader()
+    set_free(leader, 30 * MB)
+    cluster.run_for(3)
+    put, admitted = pb.PutRequest(key=b"key", value=bytes(MB)), 0
+    while admitted < 30 and leader.api.has_space(put):
+        admitted += 1
+        leader.member.propose("put", put.SerializeToString(), lambda result: None)
+    assert 2 < admitted < 10
+
+
+def test_the_alarm_comes_before_a_segment_that_does_not_fit_on_the_volume_of_the_log() -> None:
+    cluster, leader = needed_leader()
+    set_free(leader, 900 * MB, wal=1000)
+    cluster.run_for(3)
+    storage, put = leader.runtime.storage, pb.PutRequest(key=b"key", value=bytes(50))
+    left = storage.segment_room[0]
+    assert not cluster.alarms()
+    while leader.api.has_space(put):
+        cluster.propose(leader, "put", put)
+        before, left = left, storage.segment_room[0]
+        assert 0 < left < before
+    cluster.run_until(lambda: cluster.cause(leader) is Cause.VOLUME)
+    assert logged(cluster, WARNING)[0]["path"].endswith("wal")
