@@ -205,7 +205,8 @@ def lock_file(path: Path) -> int:
     return descriptor
 
 
-def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environment:
+def engine_options(path: Path) -> dict[str, Any]:
+    """Return the arguments of `lmdb.open` that select our file format."""
     engine: dict[str, Any] = {"lib_version": ENGINE}
     if not hasattr(lmdb.Environment, "lib_version"):
         engine = {}
@@ -213,6 +214,11 @@ def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environm
             raise BackendError(
                 f"cannot open {path}: py-lmdb was built with LMDB 1, but etcdpy needs LMDB 0.9"
             )
+    return engine
+
+
+def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environment:
+    engine = engine_options(path)
     map_bytes = fit_map(path, map_bytes)
     while True:
         try:

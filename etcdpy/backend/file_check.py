@@ -15,22 +15,30 @@ from etcdpy.backend.errors import damaged
 
 # All numbers have the machine's byte order. A page starts with: number, padding, flags, end of the offsets,
 # start of the nodes. Then follow the offsets of the nodes.
-_PAGE: Final = Struct("=QHHHH")
-_BRANCH: Final = 1
-_LEAF: Final = 2
-_OVERFLOW: Final = 4
+PAGE: Final = Struct("=QHHHH")
+BRANCH: Final = 1
+LEAF: Final = 2
+OVERFLOW: Final = 4
 # Magic, version, address, size of the map; the tree of free pages and that of everything else, each with
 # padding, flags, depth, four counts and its root; last page, transaction. The first padding is the page size.
 _META: Final = Struct("=IIQQ" + 2 * "IHHQQQQQ" + "QQ")
-_MAGIC: Final = 0xBEEFC0DE
-_NO_PAGE: Final = (1 << 64) - 1
+_MAGIC: Final = Struct("=I").pack(0xBEEFC0DE)
+NO_PAGE: Final = (1 << 64) - 1
 _PAGE_BYTES_MIN: Final = 1 << 9
 _PAGE_BYTES_MAX: Final = 1 << 16
 # Node: low and high half of the value's size, flags, size of the key. In a branch, the first three are the
 # number of the child.
-_NODE: Final = Struct("=HHHH")
-_IN_OVERFLOW: Final = 1
+NODE: Final = Struct("=HHHH")
+IN_OVERFLOW: Final = 1
 _NUMBER: Final = Struct("=Q")
+
+
+class BadPages(Exception):
+    """The pages of a file are not a valid database. The text says why."""
+
+
+class MissingPages(BadPages):
+    """The file ends before a page that is in use."""
 
 
 def check_file(path: Path) -> None:
@@ -41,30 +49,35 @@ def check_file(path: Path) -> None:
     """
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        _PageFile(path, descriptor).check_length()
+        PageFile(descriptor).check_length()
+    except BadPages as error:
+        raise damaged(path, str(error)) from error
     finally:
         os.close(descriptor)
 
 
-class _PageFile:
-    """The pages of an LMDB file, read without mapping it."""
+class PageFile:
+    """The pages of an LMDB file, read without mapping it. Raises BadPages."""
 
-    def __init__(self, path: Path, descriptor: int) -> None:
-        self._path = path
+    def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
-        head = os.pread(descriptor, _PAGE.size + _META.size, 0)
-        if len(head) < _PAGE.size + _META.size or _META.unpack_from(head, _PAGE.size)[0] != _MAGIC:
-            raise damaged(path, "it is not a database of etcdpy")
-        self._page_bytes: int = _META.unpack_from(head, _PAGE.size)[4]
-        if not _PAGE_BYTES_MIN <= self._page_bytes <= _PAGE_BYTES_MAX:
-            raise damaged(path, f"a page cannot have {self._page_bytes} bytes")
-        self._pages = os.fstat(descriptor).st_size // self._page_bytes
+        head = os.pread(descriptor, PAGE.size + _META.size, 0)
+        if head[PAGE.size : PAGE.size + len(_MAGIC)] != _MAGIC:
+            raise BadPages("it is not a database of etcdpy")
+        if len(head) < PAGE.size + _META.size:
+            raise MissingPages(f"it has only {len(head)} bytes")
+        self.page_bytes: int = _META.unpack_from(head, PAGE.size)[4]
+        if not _PAGE_BYTES_MIN <= self.page_bytes <= _PAGE_BYTES_MAX:
+            raise BadPages(f"a page cannot have {self.page_bytes} bytes")
+        self._pages = os.fstat(descriptor).st_size // self.page_bytes
+        metas = [_META.unpack_from(self._read(number), PAGE.size) for number in (0, 1)]
+        newest = max(metas, key=lambda meta: int(meta[21]))
+        self._free_root, self._last_page = int(newest[11]), int(newest[20])
+        self.main_rows, self.main_root = int(newest[18]), int(newest[19])
 
     def check_length(self) -> None:
         """Check that the file has all pages that are in use."""
-        metas = [_META.unpack_from(self._read(number), _PAGE.size) for number in (0, 1)]
-        newest = max(metas, key=lambda meta: int(meta[21]))
-        free_root, last_page = int(newest[11]), int(newest[20])
+        free_root, last_page = self._free_root, self._last_page
         missing = last_page + 1 - self._pages
         if missing <= 0:
             return
@@ -76,40 +89,38 @@ class _PageFile:
     def _free_pages(self, root: int) -> list[int]:
         """Return the page numbers in the tree of free pages. Its values are lists of them."""
         found: list[int] = []
-        waiting = [] if root == _NO_PAGE else [root]
+        waiting = [] if root == NO_PAGE else [root]
         visits = 0
         while waiting:
             visits += 1
             if visits > self._pages:
-                raise damaged(self._path, "its list of free pages has no end")
+                raise BadPages("its list of free pages has no end")
             page = self._read(waiting.pop())
-            _, _, flags, lower, _ = _PAGE.unpack_from(page)
-            if not flags & (_BRANCH | _LEAF) or lower > self._page_bytes:
-                raise damaged(self._path, "its list of free pages cannot be read")
-            for place in range(_PAGE.size, lower, 2):
+            _, _, flags, lower, _ = PAGE.unpack_from(page)
+            if not flags & (BRANCH | LEAF) or lower > self.page_bytes:
+                raise BadPages("its list of free pages cannot be read")
+            for place in range(PAGE.size, lower, 2):
                 node = int.from_bytes(page[place : place + 2], "little")
-                low, high, more, key_bytes = _NODE.unpack_from(page, node)
-                if flags & _BRANCH:
+                low, high, more, key_bytes = NODE.unpack_from(page, node)
+                if flags & BRANCH:
                     waiting.append(low | high << 16 | more << 32)
                     continue
-                start = node + _NODE.size + key_bytes
+                start = node + NODE.size + key_bytes
                 value = page[start : start + (low | high << 16)]
-                if more & _IN_OVERFLOW:
+                if more & IN_OVERFLOW:
                     (first,) = _NUMBER.unpack_from(page, start)
-                    value = self._read(first, _PAGE.size + (low | high << 16))[_PAGE.size :]
+                    value = self._read(first, PAGE.size + (low | high << 16))[PAGE.size :]
                 numbers = memoryview(value).cast("Q")
                 found += numbers[1 : 1 + numbers[0]]
         return found
 
     def _read(self, number: int, size: int = 0) -> bytes:
         """Read a page, or `size` bytes from its start."""
-        size = size or self._page_bytes
-        data = os.pread(self._descriptor, size, number * self._page_bytes) if number < self._pages else b""
+        size = size or self.page_bytes
+        data = os.pread(self._descriptor, size, number * self.page_bytes) if number < self._pages else b""
         if len(data) < size:
             raise self._truncated()
         return data
 
     def _truncated(self) -> Exception:
-        return damaged(
-            self._path, f"it ends after {self._pages * self._page_bytes} bytes, before its last page"
-        )
+        return MissingPages(f"it ends after {os.fstat(self._descriptor).st_size} bytes, before its last page")

@@ -1,13 +1,15 @@
 """Reads and writes bbolt database files, the format in which etcd stores its data and sends snapshots."""
 
-from etcdpy.bolt.errors import BoltError, CorruptFile, NoSuchBucket
+from etcdpy.bolt.errors import BoltError, CorruptFile, NoSuchBucket, TruncatedFile
 from etcdpy.bolt.page import is_database
 from etcdpy.bolt.reader import BoltFile
 from etcdpy.bolt.snapshot_file import (
     DIGEST_BYTES,
+    MISSING_DIGEST,
     Status,
     append_digest,
     check_digest,
+    has_digest,
     read_status,
     summarize,
     write_snapshot,
@@ -35,11 +37,14 @@ __all__ = [
     "write_snapshot",
     "append_digest",
     "check_digest",
+    "has_digest",
     "DIGEST_BYTES",
+    "MISSING_DIGEST",
     "Status",
     "read_status",
     "summarize",
     "BoltError",
     "CorruptFile",
+    "TruncatedFile",
     "NoSuchBucket",
 ]

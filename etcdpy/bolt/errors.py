@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-__all__ = ["BoltError", "CorruptFile", "NoSuchBucket"]
+__all__ = ["BoltError", "CorruptFile", "NoSuchBucket", "TruncatedFile"]
 
 
 class BoltError(Exception):
@@ -11,6 +11,10 @@ class BoltError(Exception):
 
 class CorruptFile(BoltError):
     """The file is not a bbolt database, or it is damaged."""
+
+
+class TruncatedFile(CorruptFile):
+    """The file is shorter than the database in it."""
 
 
 class NoSuchBucket(BoltError):

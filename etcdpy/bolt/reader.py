@@ -13,7 +13,7 @@ from collections import deque
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.bolt.errors import CorruptFile, NoSuchBucket
+from etcdpy.bolt.errors import CorruptFile, NoSuchBucket, TruncatedFile
 from etcdpy.bolt.page import (
     BRANCH,
     BRANCH_ELEMENT,
@@ -37,7 +37,7 @@ from etcdpy.bolt.page import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
     from types import TracebackType
 
@@ -46,6 +46,7 @@ __all__ = ["BoltFile"]
 # In the header of a freelist, this count means that the first 8 bytes of the page contain the number of ids.
 _IDS_COUNT_OVERFLOW: Final = 0xFFFF
 _PAGE_ID_BYTES: Final = 8
+_REPORT_BYTES: Final = 1 << 20
 
 
 Row = tuple[bytes, bytes]
@@ -82,10 +83,15 @@ class BoltFile:
     def open(cls, path: Path) -> BoltFile:
         """Map a file into memory. Raises CorruptFile if it is not a bbolt database."""
         with path.open("rb") as file:
-            try:
-                data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
-            except ValueError as error:  # an empty file cannot be mapped
-                raise CorruptFile(f"{path}: {error}") from error
+            return cls.map(file.fileno(), str(path))
+
+    @classmethod
+    def map(cls, descriptor: int, name: str) -> BoltFile:
+        """As `open`, for an open file, which may be closed afterwards."""
+        try:
+            data = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
+        except ValueError as error:  # an empty file cannot be mapped
+            raise CorruptFile(f"{name}: {error}") from error
         try:
             return cls(data)
         except CorruptFile:
@@ -127,8 +133,13 @@ class BoltFile:
         for bucket in self.buckets():
             deque(self.items(bucket), maxlen=0)
 
-    def check_pages(self) -> dict[bytes, int]:
-        """As `check`, but leave the records to `items`. Return the number of records of each bucket."""
+    def check_pages(self, on_read: Callable[[int], None] | None = None) -> dict[bytes, int]:
+        """As `check`, but leave the records to `items`. Return the number of records of each bucket.
+
+        Args:
+            on_read: called with the number of bytes that were checked since its last call.
+        """
+        unreported = 0
         visited = _VisitedPages(self.meta.high_water)
         deque(self._walk_leaves(self._node(self.meta.root, visited), visited), maxlen=0)
         counts: dict[bytes, int] = {}
@@ -136,6 +147,10 @@ class BoltFile:
             count = 0
             for leaf in self._walk_leaves(self._root_node(root, visited), visited):
                 count += leaf.elements
+                unreported += leaf.end - leaf.offset
+                if on_read is not None and unreported >= _REPORT_BYTES:
+                    on_read(unreported)
+                    unreported = 0
             counts[name] = count
         if self.meta.freelist != NO_FREELIST:
             self._check_freelist(visited)
@@ -348,7 +363,7 @@ def _choose_meta(data: bytes | mmap.mmap) -> Meta:
     if any(other.page_bytes != page_bytes for other in metas):
         raise CorruptFile("the meta pages have different page sizes")
     if meta.high_water * page_bytes > len(data):
-        raise CorruptFile(
+        raise TruncatedFile(
             f"the database has {meta.high_water * page_bytes} bytes but the file only {len(data)}"
         )
     return meta

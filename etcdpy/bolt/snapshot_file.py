@@ -17,7 +17,7 @@ from etcdpy.bolt.writer import measure, stream_pages
 from etcdpy.proto.kv_pb2 import KeyValue
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
     from typing import BinaryIO
 
@@ -26,7 +26,9 @@ if TYPE_CHECKING:
 
 __all__ = [
     "DIGEST_BYTES",
+    "MISSING_DIGEST",
     "Status",
+    "has_digest",
     "check_digest",
     "read_status",
     "summarize",
@@ -35,6 +37,7 @@ __all__ = [
 ]
 
 DIGEST_BYTES: Final = 32
+MISSING_DIGEST: Final = "snapshot missing hash but --skip-hash-check=false"  # the text of etcdutl
 _SECTOR_BYTES: Final = 512
 _BLOCK_BYTES: Final = 1 << 20
 # Sizes of record names in the bucket `key`: two numbers with a separator, plus a letter for tombstones.
@@ -73,17 +76,28 @@ def write_snapshot(file: BinaryIO, buckets: Buckets) -> DatabaseLayout:
     return layout
 
 
-def check_digest(path: Path) -> int:
-    """Verify the digest of a snapshot file and return the size of the database in it. Raises CorruptFile."""
+def has_digest(file_bytes: int) -> bool:
+    """Return whether a file of this size ends with a digest."""
+    return file_bytes % _SECTOR_BYTES == DIGEST_BYTES
+
+
+def check_digest(path: Path, on_read: Callable[[int], None] | None = None) -> int:
+    """Verify the digest of a snapshot file and return the size of the database in it. Raises CorruptFile.
+
+    Args:
+        on_read: called with the size of each block that was read.
+    """
     size = path.stat().st_size
-    if size % _SECTOR_BYTES != DIGEST_BYTES:
-        raise CorruptFile("snapshot missing hash but --skip-hash-check=false")
+    if not has_digest(size):
+        raise CorruptFile(MISSING_DIGEST)
     remaining = size - DIGEST_BYTES
     digest = hashlib.sha256()
     with path.open("rb") as file:
         while remaining and (block := file.read(min(remaining, _BLOCK_BYTES))):
             digest.update(block)
             remaining -= len(block)
+            if on_read is not None:
+                on_read(len(block))
         expected = file.read()
     if expected != digest.digest():
         raise CorruptFile(f"expected sha256 {_go_bytes(expected)}, got {_go_bytes(digest.digest())}")

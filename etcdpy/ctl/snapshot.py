@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, CommandError
+from etcdpy.commandline.progress import Progress
 from etcdpy.ctl.client import go_error_text, open_client
 from etcdpy.ctl.printer import write
 from etcdpy.fsync import sync_file, sync_name
@@ -65,11 +66,14 @@ def _receive_snapshot(client: CommandClient, file: BinaryIO, timeout: float | No
     size = 0
     version = ""
     try:
-        for response in client.receive(rpcs.SNAPSHOT, pb.SnapshotRequest(), timeout):
-            size += file.write(response.blob)
-            version = version or response.version
-        file.flush()
-        sync_file(file.fileno())
+        with Progress("Saving") as progress:
+            for response in client.receive(rpcs.SNAPSHOT, pb.SnapshotRequest(), timeout):
+                size += file.write(response.blob)
+                version = version or response.version
+                progress.total = size + response.remaining_bytes
+                progress.advance(len(response.blob))
+            file.flush()
+            sync_file(file.fileno())
     except EtcdError as error:
         raise CommandError(go_error_text(error), EXIT_INTERRUPTED) from error
     except OSError as error:

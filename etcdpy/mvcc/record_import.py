@@ -11,7 +11,7 @@ transactions would have written. Every bucket is written once, in order, so its 
 Memory does not grow with the store, because sorting uses temporary files beside the database.
 """
 
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable
 from typing import Final
 
 from google.protobuf.message import DecodeError
@@ -44,19 +44,15 @@ _VALUE: Final = 0x2A
 _NUMBER_BYTES_MAX: Final = 8  # of a varint that is certainly a positive int64
 
 
-class ImportProgress:
-    """How far an import is, for another thread to read. Each record is copied, and later indexed."""
-
-    def __init__(self) -> None:
-        self.copied = 0
-        self.indexed = 0
+def _ignore(_steps: int) -> None:
+    """Default callback: does nothing."""
 
 
 def import_records(
     backend: Backend,
     records: Iterable[Row],
     leases: Container[int],
-    progress: ImportProgress | None = None,
+    on_progress: Callable[[int], None] = _ignore,
     *,
     run_rows: int = RUN_ROWS,
     runs_max: int = RUNS_MAX,
@@ -68,12 +64,13 @@ def import_records(
         backend: has no records and no committer thread, and nothing else uses it.
         records: (revision, stored KeyValue) pairs of a KEY bucket, in ascending order.
         leases: ids of the existing leases. A key whose lease is missing is not attached to it.
+        on_progress: called often, with the number of steps since its last call. A record takes two: it is
+            copied, and indexed or linked. An exception from it ends the import.
 
     Raises:
         CorruptStore: a record is malformed.
         BackendError, OSError: the database or a temporary file cannot be written.
     """
-    progress = progress or ImportProgress()
     backend.flush_sync()
     directory = backend.path.parent
     with (
@@ -81,26 +78,29 @@ def import_records(
         RowSorter(directory, run_rows, runs_max) as links,
         RowSorter(directory, run_rows, runs_max) as attachments,
     ):
-        _copy_records(backend, records, entries, progress)
+        count = _copy_records(backend, records, entries, on_progress)
         index = _IndexBuilder(backend, links, attachments, leases, segment_keys_max // 2)
         for rows in entries.pieces():
+            linked = links.count
             index.add(rows)
-            progress.indexed += len(rows)
+            on_progress(len(rows) - (links.count - linked))
         index.finish()
         entries.close()
         for rows in links.pieces():
             backend.append(Bucket.LINKS, rows)
+            on_progress(len(rows))
         links.close()
         for rows in attachments.pieces():
             backend.append(Bucket.ATTACHMENTS, rows)
-    return progress.copied
+            on_progress(0)
+    return count
 
 
 def _copy_records(
-    backend: Backend, records: Iterable[Row], entries: RowSorter, progress: ImportProgress
-) -> None:
+    backend: Backend, records: Iterable[Row], entries: RowSorter, on_progress: Callable[[int], None]
+) -> int:
     batch: list[Row] = []
-    size_bytes = 0
+    count = size_bytes = 0
     previous = b""
     for revision, data in records:
         if len(revision) not in (REVISION_BYTES, TOMBSTONE_BYTES):
@@ -113,13 +113,15 @@ def _copy_records(
         if data and not _add_usual_put(entries, revision, data):
             _add_record(entries, revision, data)
         batch.append((revision, data))
+        count += 1
         size_bytes += len(data)
         if len(batch) == BATCH_ROWS or size_bytes >= BATCH_BYTES:
             backend.append(Bucket.KEY, batch)
-            progress.copied += len(batch)
+            on_progress(len(batch))
             batch, size_bytes = [], 0
     backend.append(Bucket.KEY, batch)
-    progress.copied += len(batch)
+    on_progress(len(batch))
+    return count
 
 
 def _add_record(entries: RowSorter, revision: bytes, data: bytes) -> None:

@@ -2,7 +2,8 @@
 
 All files are written and fsynced in the subdirectory `etcdpyutl.tmp` of the new data directory. The data
 directory itself may be a mount point, which cannot be renamed. Renaming the subdirectory `member` to its
-final place completes the operation. The next run removes what an interrupted run has left behind.
+final place completes the operation. An error or a signal removes the new directories. After `kill -9`
+or a power loss the next run does that, and until then no member starts there.
 
 If the log has a directory of its own, its segments are moved there just before that rename. A crash between
 the two steps leaves a log without a database. The next run detects this and reports an error instead of
@@ -12,7 +13,7 @@ writing there.
 from __future__ import annotations
 
 import shutil
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -22,7 +23,8 @@ from etcdpy.fsync import sync_path
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
 from etcdpy.raft import codec as raft_codec
-from etcdpy.server.startup.bootstrap import Layout, make_directories
+from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
+from etcdpy.utl.interruption import DeferredSignals
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -32,7 +34,6 @@ if TYPE_CHECKING:
 
 __all__ = ["create_log", "finish_log", "create_data_directory", "resolve_layout"]
 
-STAGING_NAME: Final = "etcdpyutl.tmp"
 MEMBER_DIRECTORY: Final = "member"
 
 
@@ -52,31 +53,30 @@ def create_data_directory(layout: Layout) -> Iterator[Layout]:
     _require_absent(layout)
     staging_dir = layout.data_dir / STAGING_NAME
     is_wal_inside = layout.wal_dir == layout.data_dir / MEMBER_DIRECTORY / "wal"
-    created = make_directories(staging_dir / MEMBER_DIRECTORY / "snap")
-    wal_dir = staging_dir / MEMBER_DIRECTORY / "wal"
-    if not is_wal_inside:
-        created = make_directories(layout.wal_dir / STAGING_NAME) + created
-        wal_dir = layout.wal_dir / STAGING_NAME / "wal"
-    staging = Layout(staging_dir, wal_dir)
-    try:
-        yield staging
-        if not is_wal_inside:
-            _move_segments(staging.wal_dir, layout.wal_dir)
-        sync_path(staging.backend)
-        sync_path(staging.snap_dir)
-        sync_path(staging_dir / MEMBER_DIRECTORY)
-        (staging_dir / MEMBER_DIRECTORY).rename(layout.data_dir / MEMBER_DIRECTORY)
-    except OSError as error:
-        _remove_directories(created)
-        if error.filename is None and error.strerror:
-            raise CommandError(f"write {layout.data_dir}: {error.strerror.lower()}") from error
-        raise
-    except BaseException:
-        _remove_directories(created)
-        raise
-    sync_path(layout.data_dir / MEMBER_DIRECTORY / "snap" / "db")
-    shutil.rmtree(staging_dir)
-    sync_path(layout.data_dir)
+    wal_parent = staging_dir / MEMBER_DIRECTORY if is_wal_inside else layout.wal_dir / STAGING_NAME
+    staging = Layout(staging_dir, wal_parent / "wal")
+    needed = {one for path in (staging.snap_dir, wal_parent) for one in (path, *path.parents)}
+    created = [path for path in needed if not path.exists()]
+    with DeferredSignals() as signals:
+        try:
+            make_directories(staging.snap_dir)
+            make_directories(wal_parent)
+            with signals.interruptible():
+                yield staging
+            if not is_wal_inside:
+                _move_segments(staging.wal_dir, layout.wal_dir)
+            sync_path(staging.backend)
+            sync_path(staging.snap_dir)
+            sync_path(staging_dir / MEMBER_DIRECTORY)
+            (staging_dir / MEMBER_DIRECTORY).rename(layout.data_dir / MEMBER_DIRECTORY)
+        except BaseException as error:
+            _remove_directories(created)
+            if isinstance(error, OSError) and error.filename is None and error.strerror:
+                raise CommandError(f"write {layout.data_dir}: {error.strerror.lower()}") from error
+            raise
+        sync_path(layout.data_dir / MEMBER_DIRECTORY / "snap" / "db")
+        shutil.rmtree(staging_dir)
+        sync_path(layout.data_dir)
 
 
 def create_log(layout: Layout, identity: Identity) -> wal.Log:
@@ -116,14 +116,12 @@ def _remove_directories(created: list[Path]) -> None:
 
     Keep those that contain other files.
     """
-    for path in reversed(created):
-        if STAGING_NAME in path.parts:
+    for path in sorted(created, key=lambda path: len(path.absolute().parts), reverse=True):
+        if path.name == STAGING_NAME:
             shutil.rmtree(path, ignore_errors=True)
-            continue
-        try:
-            path.rmdir()
-        except OSError:
-            return
+        else:
+            with suppress(OSError):
+                path.rmdir()
 
 
 def _move_segments(staged: Path, target: Path) -> None:

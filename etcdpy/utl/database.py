@@ -12,17 +12,19 @@ import stat
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import IO, TYPE_CHECKING
 
 from etcdpy import bolt
 from etcdpy.backend import ETCD_BUCKETS, NAMES, Backend, BackendError, Bucket
 from etcdpy.cluster.membership import Membership
 from etcdpy.commandline.errors import CommandError
+from etcdpy.commandline.progress import Progress, file_progress
 from etcdpy.fsync import sync_file, sync_path
 from etcdpy.mvcc.compaction import SCHEDULED
 from etcdpy.mvcc.record_import import import_records
 from etcdpy.mvcc.records import encode_revision, main_of
 from etcdpy.server.snapshots import CONF_STATE, LOCK_SUFFIX, encode_conf_state
+from etcdpy.utl.file_kind import HEAD_BYTES, explain_unreadable, has_lmdb_magic
 from etcdpy.utl.output import log_info
 
 if TYPE_CHECKING:
@@ -32,10 +34,13 @@ if TYPE_CHECKING:
     from etcdpy.cluster.v2_format import ClusterState
 
 __all__ = [
+    "Contents",
     "Position",
     "require_exists",
     "is_lmdb",
     "open_bbolt",
+    "map_bbolt",
+    "read_contents",
     "open_lmdb",
     "rewrite_bbolt",
     "read_bucket",
@@ -43,8 +48,6 @@ __all__ = [
 ]
 
 BATCH_OPERATIONS_MAX = 1 << 30  # never flush automatically; `write_database` does it
-LMDB_MAGIC = (0xBEEFC0DE).to_bytes(4, "little")
-LMDB_MAGIC_OFFSET = 16
 REVISION_MAX = (1 << 63) - 1
 
 
@@ -54,6 +57,20 @@ class Position:
 
     index: int
     term: int
+
+
+@dataclass(frozen=True, slots=True)
+class Contents:
+    """An open database: its buckets by name, the number of records in `key`, and its size."""
+
+    buckets: bolt.Buckets
+    records: int
+    size_bytes: int
+
+    def items(self, bucket: Bucket) -> Iterable[tuple[bytes, bytes]]:
+        """Return the rows of a bucket. Old versions lack some buckets, which then have none."""
+        source = self.buckets.get(NAMES[bucket])
+        return () if source is None else source()
 
 
 def require_exists(path: Path) -> None:
@@ -68,23 +85,38 @@ def open_bbolt(path: Path) -> bolt.BoltFile:
     """Open a bbolt file.
 
     Raises:
-        CommandError: it is not a bbolt file; the message is etcdutl's.
+        CommandError: it is not a bbolt file. The message begins like etcdutl's, and says why.
     """
     if is_lmdb(path):
         raise CommandError(f"invalid database: {path} is a database of etcdpy")
+    if path.is_dir():
+        raise CommandError("invalid database")
+    with path.open("rb") as file:
+        return map_bbolt(file, str(path))
+
+
+def map_bbolt(file: IO[bytes], name: str) -> bolt.BoltFile:
+    """As `open_bbolt`, for an open file that is called `name` in messages."""
     try:
-        return bolt.BoltFile.open(path)
-    except (bolt.CorruptFile, IsADirectoryError) as error:
-        raise CommandError("invalid database") from error
+        return bolt.BoltFile.map(file.fileno(), name)
+    except bolt.CorruptFile as error:
+        raise explain_unreadable(name, os.pread(file.fileno(), HEAD_BYTES, 0), error) from error
+
+
+def read_contents(reader: bolt.BoltFile) -> Contents:
+    """Check the pages of a bbolt file and return its contents. Raises CorruptFile."""
+    with Progress("Checking pages", reader.size_bytes) as progress:
+        counts = reader.check_pages(progress.advance)
+    buckets = {name: partial(reader.items, name) for name in counts}
+    return Contents(buckets, counts.get(NAMES[Bucket.KEY], 0), reader.size_bytes)
 
 
 def is_lmdb(path: Path) -> bool:
     """Return whether a file is an LMDB database, as etcdpy writes it."""
-    if path.is_dir():
+    if not stat.S_ISREG(path.stat().st_mode):
         return False
     with path.open("rb") as file:
-        head = file.read(LMDB_MAGIC_OFFSET + len(LMDB_MAGIC))
-    return head[LMDB_MAGIC_OFFSET:] == LMDB_MAGIC
+        return has_lmdb_magic(file.read(HEAD_BYTES))
 
 
 def rewrite_bbolt(path: Path, meta: Mapping[bytes, bytes] | None = None) -> None:
@@ -97,16 +129,14 @@ def rewrite_bbolt(path: Path, meta: Mapping[bytes, bytes] | None = None) -> None
     staging = path.with_name(f"tmp.{path.name}")
     try:
         with open_bbolt(path) as reader, staging.open("w+b") as file:
-            reader.check()
-            buckets: dict[bytes, bolt.Source] = {
-                name: partial(reader.items, name) for name in reader.buckets()
-            }
+            buckets = dict(read_contents(reader).buckets)
             if meta is not None:
                 buckets[NAMES[Bucket.META]] = lambda: sorted(meta.items())
-            bolt.write_file(file, buckets, page_bytes=reader.meta.page_bytes)
-            file.flush()
-            os.fchmod(file.fileno(), stat.S_IMODE(path.stat().st_mode))
-            sync_file(file.fileno())
+            with file_progress("Rewriting", staging):
+                bolt.write_file(file, buckets, page_bytes=reader.meta.page_bytes)
+                file.flush()
+                os.fchmod(file.fileno(), stat.S_IMODE(path.stat().st_mode))
+                sync_file(file.fileno())
         staging.rename(path)
     finally:
         staging.unlink(missing_ok=True)
@@ -121,7 +151,7 @@ def read_bucket(reader: bolt.BoltFile, bucket: Bucket) -> Iterator[tuple[bytes, 
 
 
 def write_database(
-    reader: bolt.BoltFile,
+    contents: Contents,
     target: Path,
     position: Position,
     members: ClusterState,
@@ -129,7 +159,7 @@ def write_database(
     bump: int = 0,
     v2_rows: Iterable[tuple[bytes, bytes]] = (),
 ) -> None:
-    """Convert a bbolt database to an LMDB database at `target` with the given position and membership.
+    """Write the contents to a new LMDB database at `target`, with the given position and membership.
 
     Args:
         bump: number by which the latest revision is increased; older revisions are then compacted.
@@ -140,14 +170,16 @@ def write_database(
     """
     backend = Backend.open(target, batch_operations_max=BATCH_OPERATIONS_MAX, sync=False)
     try:
-        leases = _copy_buckets(backend, reader)
+        leases = _copy_buckets(backend, contents)
         membership = Membership(backend)
         membership.replace(members)
         for key, value in v2_rows:
             backend.put(Bucket.V2, key, value)
         backend.put(Bucket.META, CONF_STATE, encode_conf_state(membership.conf_state()))
         backend.flush_sync()
-        import_records(backend, read_bucket(reader, Bucket.KEY), leases)
+        with Progress("Writing the database", 2 * contents.records, in_bytes=False) as progress:
+            import_records(backend, contents.items(Bucket.KEY), leases, progress.advance)
+            backend.sync()
         if bump:
             _bump_revision(backend, bump)
         backend.set_consistent(position.index, position.term)
@@ -180,13 +212,13 @@ def _remove_lmdb_lock(path: Path) -> None:
     path.with_name(path.name + LOCK_SUFFIX).unlink(missing_ok=True)
 
 
-def _copy_buckets(backend: Backend, reader: bolt.BoltFile) -> set[int]:
+def _copy_buckets(backend: Backend, contents: Contents) -> set[int]:
     """Copy all buckets except keys and members. Return the ids of the leases."""
     leases = set()
     for bucket in ETCD_BUCKETS:
         if bucket in (Bucket.KEY, Bucket.MEMBERS, Bucket.MEMBERS_REMOVED):
             continue
-        for key, value in read_bucket(reader, bucket):
+        for key, value in contents.items(bucket):
             backend.put(bucket, key, value)
             if bucket is Bucket.LEASE:
                 leases.add(int.from_bytes(key, "big", signed=True))

@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING
 
 from etcdpy import bolt
 from etcdpy.backend import BackendError, explained
+from etcdpy.backend.backend import COPY_SUFFIX
 from etcdpy.commandline.errors import CommandError
 from etcdpy.commandline.go_text import duration_text
+from etcdpy.commandline.progress import file_progress
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.utl.data_directory import resolve_layout
 from etcdpy.utl.database import is_lmdb, open_lmdb, require_exists, rewrite_bbolt
@@ -54,7 +56,8 @@ def _defragment(path: Path) -> tuple[int, int]:
         rewrite_bbolt(path)
         return before, path.stat().st_size
     failures: list[BackendError] = []
-    with open_lmdb(path) as backend:
+    copy = path.with_name(path.name + COPY_SUFFIX)
+    with open_lmdb(path) as backend, file_progress("Rewriting", copy):
         before = backend.size_bytes
         backend.defragment(lambda error: failures.append(error) if error is not None else None)
         if failures:

@@ -2,11 +2,12 @@
 
 HashKV excludes records that another member may already have deleted by compaction: up to the compacted
 revision, it includes only records that are needed to read at the hashed revision. These are the newest
-records of each key, so a bbolt file with compacted history is read twice, with all its keys in memory.
+records of each key, so a backup with compacted history is read twice, with all its keys in memory.
 """
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -20,17 +21,17 @@ from etcdpy.mvcc.compaction import FINISHED, NOTHING_COMPACTED, SCHEDULED
 from etcdpy.mvcc.hash import HashKV
 from etcdpy.mvcc.records import REVISION_BYTES, is_tombstone, main_of
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.utl.database import is_lmdb, open_bbolt, open_lmdb, read_bucket, require_exists
-from etcdpy.utl.lock import lock_database
+from etcdpy.utl.backup_file import open_backup
+from etcdpy.utl.database import Contents, is_lmdb, open_lmdb, require_exists
+from etcdpy.utl.lock import LOCK_FILE_NAME, lock_database
 from etcdpy.utl.output import ResultValue, check_format, print_result
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from etcdpy import bolt
     from etcdpy.commandline.parser import Options
 
-__all__ = ["hash_bbolt", "hashkv"]
+__all__ = ["hash_contents", "hashkv"]
 
 COMPACTED = "mvcc: required revision has been compacted"
 FUTURE_REVISION = "mvcc: required revision is a future revision"
@@ -42,11 +43,11 @@ def hashkv(arguments: Sequence[str], options: Options) -> None:
     path, revision = Path(arguments[0]), options.number("rev")
     require_exists(path)
     with lock_database(path, options.seconds("timeout")):
-        if is_lmdb(path):
+        if _has_usable_index(path):
             result = _hash_lmdb(path, revision)
         else:
-            with open_bbolt(path) as reader:
-                result = hash_bbolt(reader, revision)
+            with open_backup(path) as contents:
+                result = hash_contents(contents, revision)
     revision, compacted = result.revision, result.compact_revision
     values = (
         ResultValue("hash", str(result.hash), "Hash", "hash", result.hash),
@@ -54,6 +55,14 @@ def hashkv(arguments: Sequence[str], options: Options) -> None:
         ResultValue("compact revision", str(compacted), "Compact revision", "compactRevision", compacted),
     )
     print_result(values, options.text("write-out"))
+
+
+def _has_usable_index(path: Path) -> bool:
+    """Return whether a file can be opened as its member would, whose index saves the keys' memory."""
+    is_in_data_directory = (path.parent.parent / LOCK_FILE_NAME).is_file()
+    return (
+        is_in_data_directory and is_lmdb(path) and all(os.access(one, os.W_OK) for one in (path, path.parent))
+    )
 
 
 def _hash_lmdb(path: Path, revision: int) -> HashKV:
@@ -66,34 +75,34 @@ def _hash_lmdb(path: Path, revision: int) -> HashKV:
         raise CommandError(FUTURE_REVISION) from error
 
 
-def hash_bbolt(reader: bolt.BoltFile, revision: int = 0) -> HashKV:
-    """Return the HashKV of a bbolt file at a revision; 0 means the latest one.
+def hash_contents(contents: Contents, revision: int = 0) -> HashKV:
+    """Return the HashKV of a database at a revision; 0 means the latest one.
 
     Raises:
         CommandError: the revision is compacted or in the future.
         CorruptStore: a record is invalid.
     """
-    meta = dict(read_bucket(reader, Bucket.META))
+    meta = dict(contents.items(Bucket.META))
     compacted = max(
         (main_of(meta[name]) for name in (SCHEDULED, FINISHED) if name in meta), default=NOTHING_COMPACTED
     )
     if revision and revision < compacted:
         raise CommandError(COMPACTED)
-    current, newest = _scan_records(reader, revision, collect_newest=compacted > 0)
+    current, newest = _scan_records(contents, revision, collect_newest=compacted > 0)
     current = max(current, compacted, 1)
     if revision > current:
         raise CommandError(FUTURE_REVISION)
     kept = {record for record in newest.values() if not is_tombstone(record)}
-    return HashKV(_hash(reader, revision or current, compacted, kept), compacted, revision or current)
+    return HashKV(_hash(contents, revision or current, compacted, kept), compacted, revision or current)
 
 
 def _scan_records(
-    reader: bolt.BoltFile, revision: int, *, collect_newest: bool
+    contents: Contents, revision: int, *, collect_newest: bool
 ) -> tuple[int, dict[bytes, bytes]]:
     """Return the latest revision and, with `collect_newest`, the newest record of each key at `revision`."""
     newest: dict[bytes, bytes] = {}
     record = b""
-    for record, data in read_bucket(reader, Bucket.KEY):
+    for record, data in contents.items(Bucket.KEY):
         if len(record) not in (REVISION_BYTES, REVISION_BYTES + 1):
             raise CorruptStore(f"the revision of a record has {len(record)} bytes")
         if collect_newest and (not revision or main_of(record) <= revision):
@@ -106,9 +115,9 @@ def _scan_records(
     return main_of(record), newest
 
 
-def _hash(reader: bolt.BoltFile, revision: int, compacted: int, kept: set[bytes]) -> int:
+def _hash(contents: Contents, revision: int, compacted: int, kept: set[bytes]) -> int:
     checksum: int = extend(0, NAMES[Bucket.KEY])
-    for record, data in read_bucket(reader, Bucket.KEY):
+    for record, data in contents.items(Bucket.KEY):
         main = main_of(record)
         if main > revision:
             break

@@ -20,6 +20,7 @@ from etcdpy.cluster.membership import CLUSTER_VERSION_KEY, DOWNGRADE_KEY, Member
 from etcdpy.cluster.v2_format import dump_store
 from etcdpy.cluster.version import BadVersion, Version
 from etcdpy.commandline.errors import CommandError
+from etcdpy.commandline.progress import file_progress
 from etcdpy.fsync import sync_file
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft.messages import ConfState, Snapshot
@@ -31,7 +32,15 @@ from etcdpy.server.snapshots import (
     database,
 )
 from etcdpy.utl.data_directory import create_data_directory, create_log, finish_log, resolve_layout
-from etcdpy.utl.database import Position, is_lmdb, open_bbolt, open_lmdb, read_bucket, write_database
+from etcdpy.utl.database import (
+    Position,
+    is_lmdb,
+    open_bbolt,
+    open_lmdb,
+    read_bucket,
+    read_contents,
+    write_database,
+)
 from etcdpy.utl.lock import lock_data_directory
 from etcdpy.utl.output import log_info
 from etcdpy.utl.stopped_member import StoppedMember, read_member, replay_membership
@@ -62,7 +71,7 @@ def import_member(arguments: Sequence[str], options: Options) -> None:
             position = _applied_position(member, *_stored_position(reader))
             members, v2_rows = _membership(reader, member, position.index)
             with create_data_directory(target) as staging:
-                write_database(reader, staging.backend, position, members, v2_rows=v2_rows)
+                write_database(read_contents(reader), staging.backend, position, members, v2_rows=v2_rows)
                 _write_log(staging, member, position, members, dump_store(members))
     log_info("imported member", **_log_fields(member, position, target))
 
@@ -114,6 +123,11 @@ def _log_fields(member: StoppedMember, position: Position, target: Layout) -> di
 
 
 def _database_of(layout: Layout) -> Path:
+    if layout.data_dir.is_file():
+        raise CommandError(
+            f"{layout.data_dir} is a file, but --from needs a data directory. Unpack an archive first; "
+            "for a snapshot or a copy of member/snap/db, use `etcdpyutl snapshot restore`"
+        )
     if not layout.backend.is_file():
         raise CommandError(f"open {layout.backend}: no such file or directory")
     return layout.backend
@@ -252,7 +266,7 @@ def _write_bbolt_database(staging: Layout, view: Reader, members: ClusterState) 
     buckets[NAMES[Bucket.CLUSTER]] = lambda: sorted(cluster.items())
     buckets[NAMES[Bucket.MEMBERS]] = lambda: sorted(encoded.items())
     descriptor = os.open(staging.backend, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    with open(descriptor, "w+b") as file:
+    with open(descriptor, "w+b") as file, file_progress("Writing the database", staging.backend):
         bolt.write_file(file, buckets)
         file.flush()
         sync_file(descriptor)

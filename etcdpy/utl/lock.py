@@ -45,7 +45,7 @@ def lock_data_directory(layout: Layout, timeout_s: float) -> Iterator[None]:
 def lock_database(database: Path, timeout_s: float) -> Iterator[None]:
     """Lock a database file inside or outside a data directory. Raises CommandError."""
     path = database.parent.parent / LOCK_FILE_NAME if is_lmdb(database) else database
-    if not path.exists():  # the file is a copy, or no member has been started in the directory
+    if not path.is_file():  # a copy, a pipe, or no member has been started in the directory
         yield
         return
     with _locked(path, os.O_RDONLY, timeout_s):

@@ -7,6 +7,7 @@ to etcdpy and back.
 
 from __future__ import annotations
 
+import signal
 import sys
 from typing import TYPE_CHECKING, Final
 
@@ -58,6 +59,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _report_usage_error(error)
     except CommandError as error:
         return _report_error(str(error), error.code)
+    except KeyboardInterrupt:
+        return 128 + signal.SIGINT  # as a shell reports it
     except OSError as error:
         return _report_error(os_error_text(error), EXIT_ERROR)
     except FILE_ERRORS as error:

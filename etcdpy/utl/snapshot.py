@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy import bolt
-from etcdpy.backend import explained
 from etcdpy.cluster.bootstrap import check_advertised_urls, initial_conf_changes, new_cluster
 from etcdpy.cluster.urls import parse_initial_cluster, parse_urls
 from etcdpy.cluster.v2_format import ClusterState, dump_store
@@ -21,20 +20,16 @@ from etcdpy.proto.sizes import human_bytes
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
 from etcdpy.server.member import Identity
-from etcdpy.server.snapshots import database, describe
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
+from etcdpy.utl.backup_file import open_backup
 from etcdpy.utl.data_directory import create_data_directory, create_log, finish_log, resolve_layout
 from etcdpy.utl.database import (
     Position,
-    is_lmdb,
-    open_bbolt,
-    open_lmdb,
     require_exists,
     write_database,
 )
 from etcdpy.utl.lock import lock_database
 from etcdpy.utl.output import ResultValue, check_format, log_info, print_result
-from etcdpy.v2.extension import V2Extension
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -54,7 +49,7 @@ def status(arguments: Sequence[str], options: Options) -> None:
     require_exists(path)
     check_format(options.text("write-out"))
     with lock_database(path, options.seconds("timeout")):
-        result = _lmdb_status(path) if is_lmdb(path) else _bbolt_status(path)
+        result = _read_status(path)
     print_result(
         (
             ResultValue("hash", f"{result.hash:x}", "Hash", "hash", result.hash),
@@ -67,19 +62,13 @@ def status(arguments: Sequence[str], options: Options) -> None:
     )
 
 
-def _bbolt_status(path: Path) -> bolt.Status:
-    with open_bbolt(path) as reader:
-        try:
-            return bolt.read_status(reader)
-        except bolt.CorruptFile as error:
-            raise CommandError(f"snapshot file integrity check failed. 1 errors found.\n{error}") from error
-
-
-def _lmdb_status(path: Path) -> bolt.Status:
-    """Return the status that a snapshot of an LMDB database would have, but with the size of the database."""
-    with open_lmdb(path) as backend, explained(path), backend.view() as view:
-        head, version = describe(view, V2Extension)
-        return bolt.summarize(database(view, head.conf_state, version), backend.size_bytes)
+def _read_status(path: Path) -> bolt.Status:
+    """Return the status of a file. A database of etcdpy has that of its snapshot, but its own size."""
+    try:
+        with open_backup(path) as contents:
+            return bolt.summarize(contents.buckets, contents.size_bytes)
+    except bolt.CorruptFile as error:
+        raise CommandError(f"snapshot file integrity check failed. 1 errors found.\n{error}") from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +84,7 @@ class RestoreOptions:
 
 
 def restore(arguments: Sequence[str], options: Options) -> None:
-    """Create the data directory of a new member from a snapshot."""
+    """Create the data directory of a new member from a snapshot or a copy of a member's database."""
     if len(arguments) != 1:
         raise CommandError("snapshot restore requires exactly one argument", EXIT_BAD_ARGUMENTS)
     settings = _read_options(Path(arguments[0]), options)
@@ -144,29 +133,19 @@ def _resolve(url: str) -> str:
 
 
 def _restore(settings: RestoreOptions, staging: Layout) -> None:
-    if not settings.skip_digest_check:
-        _check_digest(settings.file)
     cluster = settings.cluster
     members = {member.id: member for member in cluster.members}
     head = Snapshot(
         len(members), BOOTSTRAP_TERM, ConfState(voters=sorted(members)), dump_store(ClusterState(members))
     )
-    with open_bbolt(settings.file) as reader:
-        reader.check_pages()
+    needs_digest = not settings.skip_digest_check
+    with open_backup(settings.file, needs_digest=needs_digest, directory=staging.data_dir) as contents:
         position = Position(head.index, head.term)
-        write_database(reader, staging.backend, position, ClusterState(members), bump=settings.bump)
+        write_database(contents, staging.backend, position, ClusterState(members), bump=settings.bump)
     log = create_log(staging, Identity(cluster.local.id, cluster.id))
     state = HardState(BOOTSTRAP_TERM, cluster.members[0].id, head.index)
     log.append(_first_entries(cluster), raft_codec.encode_hard_state(state), sync=True)
     finish_log(staging, log, head, [], state)
-
-
-def _check_digest(file: Path) -> None:
-    file.open("rb").close()  # raises an OSError for a directory
-    try:
-        bolt.check_digest(file)
-    except bolt.CorruptFile as error:
-        raise CommandError(str(error)) from error
 
 
 def _first_entries(cluster: Cluster) -> list[tuple[int, bytes]]:

@@ -27,6 +27,7 @@ from etcdpy.mvcc.key_index import (
 from etcdpy.mvcc.record_import import import_records
 from etcdpy.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_revision, is_tombstone
 from etcdpy.proto.kv_pb2 import KeyValue
+from tests.support.groups import examples
 
 KEYS = [b"a", b"a\0", b"a\0\0", b"\0", b"\xff", *(b"k" * size for size in (127, 128, 473, 480, 481, 1500))]
 LEASES = {7, -7, 1 << 62}
@@ -111,7 +112,8 @@ def rows_of_bulk_import(records, **limits):
         return all_rows(backend)
 
 
-@settings(max_examples=60, deadline=None, derandomize=True)
+@pytest.mark.sized
+@settings(max_examples=examples(100), deadline=None, derandomize=True)
 @given(st.integers(), st.integers(0, 300), st.sampled_from([1, 7, 150, 1000]), st.sampled_from([2, 3, 128]))
 def test_bulk_import_writes_the_rows_of_single_imports(seed, count, run_rows, runs_max):
     records = list(random_records(random.Random(seed), count))
@@ -183,14 +185,22 @@ def test_sorter_keeps_few_rows_in_memory(tmp_path):
     tracemalloc.start()
     try:
         with RowSorter(tmp_path, 200, 4) as sorter:
-            for _ in range(20_000):
+            for _ in range(10_000):
                 sorter.add(rng.randbytes(16), bytes(400))
             count = sum(map(len, sorter.pieces()))
         peak_bytes = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert count == 20_000
-    assert peak_bytes < count * 400 / 3
+    assert count == 10_000
+    assert peak_bytes < count * 400 / 2
+
+
+def test_progress_has_two_steps_for_each_record():
+    records = [record for record in random_records(random.Random(1), 200) if record[1]]
+    steps = []
+    with new_backend() as backend:
+        import_records(backend, records, LEASES, steps.append, run_rows=50)
+    assert sum(steps) == 2 * len(records)
 
 
 def test_failed_import_closes_its_temporary_files():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import shutil
 from typing import TYPE_CHECKING
 
@@ -101,6 +102,22 @@ def test_etcdpy_starts_on_its_own_snapshot(
     server = Server(candidate, tmp_path)
     utl.run_ok("snapshot", "restore", etcdpy_server.snapshot, *restore_flags(server))
     check_server_works(server, etcdpy_server.read_content)
+
+
+def test_etcdpy_starts_on_a_copy_of_its_own_database(etcdpy_server, candidate, utl, tmp_path):
+    shutil.copy(etcdpy_server.server.data_directory / "member/snap/db", tmp_path / "copy")
+    server = Server(candidate, tmp_path)
+    utl.run_ok("snapshot", "restore", "copy", "--skip-hash-check", *restore_flags(server))
+    with server, Client(server.endpoint) as client:
+        assert read_content(client) == etcdpy_server.read_content
+
+
+def test_etcdpy_starts_on_a_compressed_copy_of_etcds_database(etcd_server, candidate, utl, tmp_path):
+    data = (etcd_server.server.data_directory / "member/snap/db").read_bytes()
+    (tmp_path / "copy").write_bytes(gzip.compress(data, 1))
+    server = Server(candidate, tmp_path)
+    utl.run_ok("snapshot", "restore", "copy", "--skip-hash-check", *restore_flags(server))
+    check_server_works(server, etcd_server.read_content)
 
 
 def test_restored_members_have_the_same_ids_as_with_etcdutl(

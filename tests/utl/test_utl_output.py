@@ -50,8 +50,6 @@ snapshot status one two
 snapshot status .
 snapshot status absent
 snapshot status absent -w nonsense
-snapshot status {text}
-snapshot status {short}
 snapshot
 snapshot nonsense
 snapshot status --help
@@ -80,7 +78,6 @@ snapshot restore {good} --data-dir new --mark-compacted
 snapshot restore {good} --data-dir new --bump-revision 5
 snapshot restore {damaged} --data-dir new
 snapshot restore {undigested} --data-dir new
-snapshot restore {short} --data-dir new
 snapshot restore absent --data-dir new
 hashkv
 hashkv one two
@@ -168,6 +165,15 @@ def test_output_equals_etcdutl(line: str, files: dict[str, Path], utl: Utl) -> N
     theirs = utl.run_etcdutl(*arguments)
 
     assert comparable(ours) == comparable(theirs)
+
+
+@pytest.mark.parametrize("name", ["text", "short"])
+def test_error_for_an_invalid_file_continues_that_of_etcdutl(
+    name: str, files: dict[str, Path], utl: Utl
+) -> None:
+    ours, theirs = (run("snapshot", "status", files[name]) for run in (utl.run, utl.run_etcdutl))
+    assert (ours.code, ours.output) == (theirs.code, theirs.output)
+    assert ours.error_text.startswith(theirs.error_text.rstrip() + ": ")
 
 
 def comparable(run: Result) -> tuple[int, str, str]:

@@ -54,6 +54,9 @@ if TYPE_CHECKING:
 BOOTSTRAP_TERM = 1
 PRIVATE_MODE = 0o700
 
+# The directory in which `etcdpyutl` prepares the content of a data directory.
+STAGING_NAME = "etcdpyutl.tmp"
+
 # Member id and cluster id, stored in the database.
 IDENTITY_KEY = b"member"
 IDENTITY_IDS = Struct(">QQ")
@@ -110,6 +113,11 @@ def lock_data_directory(where: Layout) -> int:
     """
     if (where.data_dir / "member").is_dir() and (where.data_dir / "proxy").is_dir():
         raise DataDirectoryError("invalid datadir; both member and proxy directories exist")
+    if (where.data_dir / STAGING_NAME).is_dir() and not (where.data_dir / "member").exists():
+        raise DataDirectoryError(
+            f"a restore or an import into {where.data_dir} has not finished. Run it again, or remove "
+            f"{where.data_dir / STAGING_NAME} to start without data"
+        )
     try:
         make_directories(where.snap_dir)
         descriptor = os.open(where.data_dir / "member" / "lock", os.O_RDWR | os.O_CREAT, 0o600)

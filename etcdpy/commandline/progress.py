@@ -1,0 +1,113 @@
+"""A line on standard error that shows how far long work is. It appears only on a terminal."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from contextlib import suppress
+from threading import Event, Thread
+from typing import TYPE_CHECKING, Final, Self
+
+from etcdpy.proto.sizes import human_bytes
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+__all__ = ["Progress", "file_progress"]
+
+INTERVAL_S: Final = 0.2
+BAR_COLUMNS: Final = 20
+DEFAULT_COLUMNS: Final = 80
+
+
+class Progress:
+    """Shows the progress of one step during a `with` block, and erases the line at its end.
+
+    A thread draws it, so the time continues while the work waits for a disk or a server.
+
+    Args:
+        total: the amount of work, 0 if it is not known. It may be set later.
+        in_bytes: whether the amounts are sizes, which are then shown too.
+        measure: returns the amount that is done, for work that does not call `advance`.
+    """
+
+    def __init__(
+        self, label: str, total: int = 0, *, in_bytes: bool = True, measure: Callable[[], int] | None = None
+    ) -> None:
+        self.total = total
+        self._label = label
+        self._in_bytes = in_bytes
+        self._measure = measure
+        self._done = 0
+        self._started = time.monotonic()
+        self._width = 0
+        self._ended = Event()
+        self._drawer: Thread | None = None
+
+    def __enter__(self) -> Self:
+        if sys.stderr and sys.stderr.isatty():
+            self._draw()
+            self._drawer = Thread(target=self._keep_drawing, name="progress", daemon=True)
+            self._drawer.start()
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        if self._drawer is not None:
+            self._ended.set()
+            self._drawer.join()
+            self._draw()
+            _write(f"\r{' ' * self._width}\r")
+
+    def advance(self, amount: int) -> None:
+        self._done += amount
+
+    def _keep_drawing(self) -> None:
+        while not self._ended.wait(INTERVAL_S):
+            self._draw()
+
+    def _draw(self) -> None:
+        if self._measure is not None:
+            self._done = max(self._done, self._measure())
+        # A line that wraps could not be overwritten.
+        line = self._text().ljust(self._width)[: _columns() - 1]
+        self._width = len(line)
+        _write(f"\r{line}")
+
+    def _text(self) -> str:
+        parts = [self._label]
+        done, total = self._done, self.total
+        if total:
+            done = min(done, total)
+            bar = "#" * (BAR_COLUMNS * done // total)
+            parts += (f"{100 * done // total:3d}%", f"[{bar:{BAR_COLUMNS}}]")
+        if self._in_bytes:
+            parts.append(f"{human_bytes(done)} of {human_bytes(total)}" if total else human_bytes(done))
+        minutes, seconds = divmod(int(time.monotonic() - self._started), 60)
+        return " ".join([*parts, f"{minutes}:{seconds:02d}"])
+
+
+def file_progress(label: str, path: Path) -> Progress:
+    """Return a display of the size of a file that is being written, whose final size is not known."""
+
+    def measure() -> int:
+        try:
+            return path.stat().st_size
+        except OSError:  # not yet created, or renamed already
+            return 0
+
+    return Progress(label, measure=measure)
+
+
+def _columns() -> int:
+    try:
+        return os.get_terminal_size(sys.stderr.fileno()).columns or DEFAULT_COLUMNS
+    except OSError:
+        return DEFAULT_COLUMNS
+
+
+def _write(text: str) -> None:
+    with suppress(OSError):  # the work continues if the terminal was closed
+        sys.stderr.write(text)
+        sys.stderr.flush()

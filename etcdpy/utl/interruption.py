@@ -1,0 +1,58 @@
+"""Lets a command remove its unfinished files before Ctrl-C, `kill` or a closed terminal ends it."""
+
+from __future__ import annotations
+
+import signal
+import threading
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, Final, Self
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+__all__ = ["DeferredSignals"]
+
+SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+
+class Interrupted(BaseException):
+    """A signal has arrived. It takes its usual effect at the end of `DeferredSignals`."""
+
+
+class DeferredSignals:
+    """Postpones the signals that end a program to the end of a `with` block."""
+
+    def __init__(self) -> None:
+        self._previous: dict[int, Any] = {}
+        self._received = 0
+        self._may_raise = False
+
+    def __enter__(self) -> Self:
+        if threading.current_thread() is threading.main_thread():
+            for number in SIGNALS:
+                if signal.getsignal(number) not in (signal.SIG_IGN, None):  # as under nohup
+                    self._previous[number] = signal.signal(number, self._receive)
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        for number, handler in self._previous.items():
+            signal.signal(number, handler)
+        if self._received:
+            signal.raise_signal(self._received)
+
+    @contextmanager
+    def interruptible(self) -> Iterator[None]:
+        """Let the first signal end the block with an exception. Compiled code has to call Python for that."""
+        self._may_raise = True
+        try:
+            if self._received:
+                raise Interrupted
+            yield
+        finally:
+            self._may_raise = False
+
+    def _receive(self, number: int, _frame: object) -> None:
+        self._received = self._received or number
+        if self._may_raise:
+            self._may_raise = False
+            raise Interrupted

@@ -1,0 +1,253 @@
+"""Unpacks a database that is compressed or in an archive. Formats are recognised by content, not by name.
+
+Each layer is written to a temporary file without a name, so nothing remains after an error or a crash.
+"""
+
+from __future__ import annotations
+
+import errno
+import importlib
+import os
+import shutil
+import stat
+import subprocess
+import tarfile
+import tempfile
+import zipfile
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from typing import IO, TYPE_CHECKING, Any, Final
+
+from etcdpy import bolt
+from etcdpy.commandline.errors import CommandError
+from etcdpy.commandline.progress import Progress
+from etcdpy.utl.file_kind import HEAD_BYTES, damaged, foreign, has_lmdb_magic, truncated
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
+
+    Opener = Callable[[], IO[bytes] | None]
+
+__all__ = ["is_packed", "open_unpacked"]
+
+BLOCK_BYTES: Final = 1 << 20
+LAYERS_MAX: Final = 6  # an archive can contain itself
+ZSTD_WINDOW_LOG_MAX: Final = 31  # as `zstd --long=31` writes it
+ZIP_MAGICS: Final = (b"PK\x03\x04", b"PK\x05\x06")
+TAR_MAGIC, TAR_MAGIC_OFFSET = b"ustar", 257
+TAR_BLOCK_BYTES: Final = 512
+# What the programs print if their input ends early.
+EARLY_END_TEXTS: Final = ("premature end", "unexpected end", "ends unexpectedly", "unfinished stream")
+
+
+@dataclass(frozen=True, slots=True)
+class Compression:
+    """A format, the modules whose function `open` reads it, and the program of that name as a fallback."""
+
+    name: str
+    magics: tuple[bytes, ...]
+    modules: tuple[str, ...]
+    flags: tuple[str, ...] = ()
+    package: str = ""
+
+
+COMPRESSIONS: Final = (
+    Compression("gzip", (b"\x1f\x8b",), ("gzip",)),
+    Compression("bzip2", (b"BZh",), ("bz2",)),
+    Compression("xz", (b"\xfd7zXZ\x00",), ("lzma",)),
+    Compression(
+        "zstd",
+        (b"\x28\xb5\x2f\xfd", b"\x50\x2a\x4d\x18"),  # pzstd begins with a skippable frame
+        ("compression.zstd", "backports.zstd"),
+        (f"--long={ZSTD_WINDOW_LOG_MAX}",),
+        "backports.zstd",
+    ),
+    Compression("lz4", (b"\x04\x22\x4d\x18",), ()),
+)
+
+
+def is_packed(head: bytes) -> bool:
+    """Return whether a file that begins with these bytes is compressed or an archive."""
+    return _compression_of(head) is not None or head.startswith(ZIP_MAGICS) or _is_tar(head)
+
+
+@contextmanager
+def open_unpacked(path: Path, directory: Path | None) -> Iterator[tuple[IO[bytes], str]]:
+    """Yield a regular file with the innermost content of `path`, and a name for it in messages.
+
+    Args:
+        directory: the place of temporary files; by default that of the system.
+
+    Raises:
+        CommandError: a layer is truncated or damaged, or an archive does not have exactly one database.
+    """
+    with ExitStack() as stack:
+        file: IO[bytes] = stack.enter_context(path.open("rb"))
+        unpacker = _Unpacker(str(path), directory, stack)
+        if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+            file = unpacker.store(file)
+        for _ in range(LAYERS_MAX):
+            head = os.pread(file.fileno(), HEAD_BYTES, 0)
+            if not is_packed(head):
+                break
+            with file as outer:
+                file = unpacker.unpack(outer, head)
+        yield file, unpacker.name
+
+
+class _Unpacker:
+    """Removes one layer after the other. `stack` closes the temporary files."""
+
+    def __init__(self, name: str, directory: Path | None, stack: ExitStack) -> None:
+        self.name = name
+        self._directory = directory
+        self._stack = stack
+
+    def unpack(self, file: IO[bytes], head: bytes) -> IO[bytes]:
+        compression = _compression_of(head)
+        if _is_tar(head):
+            return self._read_tar(file)
+        if compression is None:
+            return self._read_zip(file)
+        with self._explained(compression.name), _open_decompressed(compression, file, self.name) as stream:
+            content = self.store(stream, file)
+        self.name = f"the content of {self.name}"
+        return content
+
+    def store(self, stream: IO[bytes], source: IO[bytes] | None = None) -> IO[bytes]:
+        """Copy a stream to a temporary file. The position in `source`, which it reads, is the progress."""
+        progress = Progress("Reading")
+        if source is not None:
+            position = partial(os.lseek, source.fileno(), 0, os.SEEK_CUR)
+            progress = Progress("Unpacking", os.fstat(source.fileno()).st_size, measure=position)
+        with self._writing():
+            target = self._stack.enter_context(tempfile.TemporaryFile(dir=self._directory, buffering=0))  # noqa: SIM115
+        with progress:
+            while block := memoryview(stream.read(BLOCK_BYTES)):
+                if source is None:
+                    progress.advance(len(block))
+                with self._writing():
+                    while block:
+                        block = block[target.write(block) :]
+        target.seek(0)
+        return target
+
+    def _read_tar(self, file: IO[bytes]) -> IO[bytes]:
+        size = os.fstat(file.fileno()).st_size
+        with self._explained("tar"):
+            try:
+                with tarfile.open(fileobj=file, mode="r:") as archive:
+                    files = [one for one in archive.getmembers() if one.isfile()]
+                    if archive.offset + TAR_BLOCK_BYTES > size:  # the block that marks the end is missing
+                        raise EOFError
+                    return self._extract(file, {one.name: partial(archive.extractfile, one) for one in files})
+            except tarfile.ReadError as error:
+                if size < TAR_BLOCK_BYTES or any(
+                    word in str(error) for word in ("end of", "truncated", "empty")
+                ):
+                    raise EOFError from error
+                raise
+
+    def _read_zip(self, file: IO[bytes]) -> IO[bytes]:
+        with self._explained("zip"):
+            if not zipfile.is_zipfile(file):  # the list of files is at the end
+                raise EOFError
+            with zipfile.ZipFile(file) as archive:
+                files = [one for one in archive.infolist() if not one.is_dir()]
+                try:
+                    return self._extract(file, {one.filename: partial(archive.open, one) for one in files})
+                except RuntimeError as error:  # a password, or a method that Python lacks
+                    raise CommandError(f"cannot read {self.name}: unpack it first ({error})") from error
+
+    def _extract(self, source: IO[bytes], files: dict[str, Opener]) -> IO[bytes]:
+        """Return the database among the files of an archive; without one, the file that may contain it."""
+        heads = {}
+        for name, open_file in files.items():
+            with _opened(open_file) as stream:
+                heads[name] = stream.read(HEAD_BYTES)
+        names = [name for name, head in heads.items() if bolt.is_database(head) or has_lmdb_magic(head)]
+        names = names or [name for name, head in heads.items() if is_packed(head)]
+        if not names and len(heads) == 1:
+            names = list(heads)
+        if not names:
+            raise foreign(self.name, f"none of the {len(heads)} files in this archive is a database")
+        if len(names) > 1:
+            raise CommandError(
+                f"{self.name} contains several files that may be the snapshot; unpack the right one: "
+                + ", ".join(map(repr, names))
+            )
+        with _opened(files[names[0]]) as stream:
+            content = self.store(stream, source)
+        self.name = f"{names[0]!r} in {self.name}"
+        return content
+
+    @contextmanager
+    def _explained(self, kind: str) -> Iterator[None]:
+        """Turn the errors of a decoder into a CommandError."""
+        try:
+            yield
+        except EOFError as error:
+            raise truncated(self.name, f"its {kind} data ends early") from error
+        except (CommandError, MemoryError):
+            raise
+        except Exception as error:  # each decoder has its own, and some modules are optional
+            if isinstance(error, OSError) and error.errno not in (None, errno.EINVAL):
+                raise
+            raise damaged(self.name, f"its {kind} data cannot be unpacked ({error})") from error
+
+    @contextmanager
+    def _writing(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            place = self._directory or "the temporary directory (TMPDIR)"
+            reason = (error.strerror or "").lower()
+            raise CommandError(f"cannot unpack {self.name} into {place}: {reason}") from error
+
+
+def _compression_of(head: bytes) -> Compression | None:
+    return next((one for one in COMPRESSIONS if head.startswith(one.magics)), None)
+
+
+def _is_tar(head: bytes) -> bool:
+    return head.startswith(TAR_MAGIC, TAR_MAGIC_OFFSET) and head[0] != 0  # a database begins with zeros
+
+
+def _opened(open_file: Opener) -> IO[bytes]:
+    stream = open_file()
+    assert stream is not None, "only regular files are opened"
+    return stream
+
+
+@contextmanager
+def _open_decompressed(compression: Compression, file: IO[bytes], name: str) -> Iterator[IO[bytes]]:
+    """Yield the content of a compressed file. Raises EOFError if the file ends early."""
+    for module_name in compression.modules:
+        try:
+            module = importlib.import_module(module_name)
+        except ImportError:
+            continue
+        options: dict[str, Any] = {}
+        if compression.name == "zstd":
+            options["options"] = {module.DecompressionParameter.window_log_max: ZSTD_WINDOW_LOG_MAX}
+        with module.open(file, "rb", **options) as stream:
+            yield stream
+        return
+    program = shutil.which(compression.name)
+    if program is None:
+        package = f" or the Python package {compression.package}" if compression.package else ""
+        raise CommandError(
+            f"{name} is compressed with {compression.name}: install the program {compression.name}{package}, "
+            f"or unpack the file first with `{compression.name} -d`"
+        )
+    command = [program, "-d", "-c", *compression.flags]
+    with subprocess.Popen(command, stdin=file, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        yield process.stdout
+        text = " ".join(process.communicate()[1].decode(errors="replace").split())
+    if process.returncode and any(words in text.lower() for words in EARLY_END_TEXTS):
+        raise EOFError
+    if process.returncode:
+        raise ValueError(text or f"exit code {process.returncode}")

@@ -1,0 +1,261 @@
+"""`etcdpyutl` reads copies of databases and packed snapshots, and says what is wrong with other files."""
+
+import bz2
+import gzip
+import io
+import lzma
+import os
+import random
+import subprocess
+import sys
+import tarfile
+import threading
+import zipfile
+from dataclasses import replace
+
+import lmdb
+import pytest
+
+from etcdpy.backend import Backend, Bucket
+from etcdpy.backend.environment import engine_options
+from etcdpy.bolt import write_snapshot
+from etcdpy.utl import unpacking
+from etcdpy.utl.database import open_lmdb
+from tests.support.backups import sample_snapshot
+from tests.support.groups import installed_program, sized
+
+from .conftest import Utl
+
+RESTORE = ("snapshot", "restore", "--data-dir=outer/new")
+SKIP = "--skip-hash-check"
+FAULTS = ("is empty", "is truncated", "is a foreign file", "is damaged")
+
+
+def tar(files):
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w") as archive:
+        for name, data in files.items():
+            entry = tarfile.TarInfo(name)
+            entry.size = len(data)
+            archive.addfile(entry, io.BytesIO(data))
+    return buffer.getvalue()
+
+
+def zipped(files):
+    buffer = io.BytesIO()
+    with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, data in files.items():
+            archive.writestr(name, data)
+    return buffer.getvalue()
+
+
+PACKERS = {
+    "plain": bytes,
+    "gzip": gzip.compress,
+    "gzip in parts": lambda data: gzip.compress(data[:999]) + gzip.compress(data[999:]),
+    "bzip2": bz2.compress,
+    "xz": lambda data: lzma.compress(data, preset=0),
+    "zip": lambda data: zipped({"backup/": b"", "backup/state": b"{}", "backup/etcd": data}),
+    "tar": lambda data: tar({"ca.crt": b"text", "pki.gz": gzip.compress(b"text"), "../etcd": data}),
+    "tar.gz": lambda data: gzip.compress(tar({"etcd": data})),
+    "gzip in tar": lambda data: tar({"README": b"text", "etcd.gz": gzip.compress(data)}),
+}
+
+
+@pytest.fixture(scope="module")
+def sample(tmp_path_factory):
+    """A snapshot, the database of etcdpy that is restored from it, its rows, and its hash."""
+    utl = Utl(tmp_path_factory.mktemp("sample"))
+    (utl.directory / "file").write_bytes(sample_snapshot())
+    utl.run_ok(*RESTORE, "file")
+    return {
+        "snapshot": sample_snapshot(),
+        "database": (utl.directory / "outer/new/member/snap/db").read_bytes(),
+        "rows": restored_rows(utl),
+        "hashkv": utl.run_ok("hashkv", "file"),
+    }
+
+
+def restored_rows(utl):
+    with open_lmdb(utl.directory / "outer/new/member/snap/db") as backend:
+        return {bucket: list(backend.items(bucket)) for bucket in Bucket}
+
+
+def refusal(utl, data, *command):
+    """Run a command that must fail on a file and leave nothing. Return its error."""
+    (utl.directory / "file").write_bytes(data)
+    done = utl.run(*command, "file")
+    assert (done.code, done.output) == (1, "")
+    assert [path.name for path in utl.directory.iterdir()] == ["file"]
+    assert (utl.directory / "file").read_bytes() == data
+    return done.error_text
+
+
+def faults(text):
+    return [fault for fault in FAULTS if fault in text]
+
+
+@pytest.mark.parametrize(
+    ("kind", "packer"),
+    [*(("snapshot", name) for name in PACKERS), ("database", "plain"), ("database", "tar.gz")],
+)
+def test_backup_is_read_whatever_its_name(sample, utl, kind, packer):
+    backup = utl.directory / "backups" / "db"
+    backup.parent.mkdir()
+    data = PACKERS[packer](sample[kind])
+    backup.write_bytes(data)
+    backup.chmod(0o400)
+    before = [path.stat().st_mtime_ns for path in (backup, backup.parent)]
+    utl.run_ok(*RESTORE, backup, *([SKIP] if kind == "database" else []))
+    assert restored_rows(utl) == sample["rows"]
+    assert utl.run_ok("hashkv", backup) == sample["hashkv"]
+    assert utl.run_ok("snapshot", "status", backup).split(", ")[1:3] == ["301", "100"]
+    assert [path.stat().st_mtime_ns for path in (backup, backup.parent)] == before
+    assert backup.read_bytes() == data
+    assert [path.name for path in (utl.directory / "outer/new").iterdir()] == ["member"]
+
+
+def test_snapshot_is_read_from_a_pipe(sample, utl):
+    pipe = utl.directory / "pipe"
+    os.mkfifo(pipe)
+    for command in (RESTORE, ("hashkv",)):
+        writer = threading.Thread(
+            target=pipe.write_bytes, args=[gzip.compress(sample["snapshot"])], daemon=True
+        )
+        writer.start()
+        output = utl.run_ok(*command, pipe)
+        writer.join()
+    assert output == sample["hashkv"]
+    assert restored_rows(utl) == sample["rows"]
+
+
+def test_error_for_a_copy_names_the_flag(sample, utl):
+    for data in (sample["database"], sample["snapshot"][:-32], gzip.compress(sample["database"])):
+        text = refusal(utl, data, *RESTORE)
+        assert SKIP in text
+        assert not faults(text)
+
+
+def test_hash_of_a_compressed_snapshot_is_checked(sample, utl):
+    changed = sample["snapshot"].replace(b"value 7 ", b"value 8 ")
+    assert "expected sha256" in refusal(utl, gzip.compress(changed), *RESTORE)
+
+
+def test_database_of_a_running_member_is_refused(sample, utl):
+    (utl.directory / "db").write_bytes(sample["database"])
+    backend = Backend.open(utl.directory / "db")
+    done = utl.run(*RESTORE, SKIP, "db")
+    backend.abandon()
+    assert done.code == 1
+    assert "stop the member first" in done.error_text
+
+
+@pytest.mark.parametrize(
+    ("kind", "packer"), [*(("snapshot", name) for name in PACKERS), ("database", "plain")]
+)
+@pytest.mark.sized
+def test_truncated_file_is_called_so(sample, utl, kind, packer):
+    data = PACKERS[packer](sample[kind])
+    end = len(data.rstrip(b"\0")) if packer in ("tar", "gzip in tar") else len(data)
+    sizes = [300, 512, 1024, end // 2, end - 40]
+    if packer == "plain":
+        sizes += [1, 19, 20, 100, 4096, 8192, 8192 + 32, end - 4096]
+    for size in sizes[:: sized(3, 1)]:
+        assert faults(refusal(utl, data[:size], *RESTORE)) == ["is truncated"], size
+    for command in ((*RESTORE, SKIP), ("snapshot", "status"), ("hashkv",)):
+        assert faults(refusal(utl, data[: end // 2], *command)) == ["is truncated"], command
+    assert faults(refusal(utl, data[: end - 1], *RESTORE)) == ["is truncated"]
+
+
+@pytest.mark.sized
+def test_empty_and_foreign_files_are_called_so(utl, tmp_path_factory):
+    other_bbolt, other_lmdb = io.BytesIO(), tmp_path_factory.mktemp("lmdb") / "db"
+    write_snapshot(other_bbolt, {b"logs": list})
+    with (
+        lmdb.open(str(other_lmdb), subdir=False, **engine_options(other_lmdb)) as env,
+        env.begin(write=True) as txn,
+    ):
+        txn.put(b"key", b"value")
+    foreign = [
+        b"<Error><Code>AccessDenied</Code></Error>",
+        random.Random(1).randbytes(4096 + 32),
+        bytes(8192),
+        b"age-encryption.org/v1\n",
+        gzip.compress(b"text"),
+        tar({"one": b"1", "two": b"2"}),
+        zipped({}),
+        other_bbolt.getvalue(),
+        other_lmdb.read_bytes(),
+    ]
+    for command in (RESTORE, ("snapshot", "status"), (*RESTORE, SKIP), ("hashkv",))[: sized(2, 4)]:
+        for data in (b"", gzip.compress(b""), zipped({"etcd": b""})):
+            assert faults(refusal(utl, data, *command)) == ["is empty"]
+        for data in foreign:
+            assert faults(refusal(utl, data, *command)) == ["is a foreign file"], data[:20]
+
+
+@pytest.mark.parametrize("packer", ["gzip", "bzip2", "xz", "zip"])
+def test_damaged_compression_is_called_so(sample, utl, packer):
+    data = bytearray(PACKERS[packer](sample["snapshot"]))
+    data[len(data) // 2] ^= 0x55
+    assert faults(refusal(utl, bytes(data), *RESTORE, SKIP)) == ["is damaged"]
+
+
+def test_archive_with_two_snapshots_is_refused(sample, utl):
+    text = refusal(utl, tar({"monday": sample["snapshot"], "tuesday": sample["snapshot"]}), *RESTORE)
+    assert "'monday', 'tuesday'" in text
+
+
+@pytest.mark.sized
+def test_database_with_a_wrong_page_is_refused_or_read_whole(sample, utl):
+    """A copy of a running member's file can have pages that were reused while it was made."""
+    rng, whole, page = random.Random(1), sample["database"], os.sysconf("SC_PAGE_SIZE")
+    refused = 0
+    for start in range(2 * page, len(whole), sized(3, 1) * page):
+        other = rng.randrange(2, len(whole) // page) * page
+        content = whole[other + 8 : other + page] if start // page % 2 else rng.randbytes(page - 8)
+        (utl.directory / "file").write_bytes(whole[: start + 8] + content + whole[start + page :])
+        done = utl.run("hashkv", "file")
+        refused += done.code
+        assert faults(done.error_text) if done.code else done.output == sample["hashkv"], start // page
+    assert refused
+
+
+def test_other_places_are_explained(sample, utl):
+    (utl.directory / "file").write_bytes(sample["snapshot"])
+    assert "snapshot restore" in utl.run("import", "--from=file", "--data-dir=new").error_text
+    utl.run_ok("snapshot", "restore", "file", "--data-dir=old")
+    assert "old/member/snap/db" in utl.run(*RESTORE, "old").error_text
+
+
+def test_missing_decoder_is_explained(utl, monkeypatch):
+    monkeypatch.setenv("PATH", "")
+    monkeypatch.setattr(
+        unpacking, "COMPRESSIONS", [replace(one, modules=()) for one in unpacking.COMPRESSIONS]
+    )
+    assert "`zstd -d`" in refusal(utl, b"\x28\xb5\x2f\xfd" + bytes(100), *RESTORE)
+
+
+@pytest.mark.external
+@pytest.mark.parametrize("program", ["gzip", "bzip2", "xz", "zstd", "lz4"])
+def test_program_decompresses_if_python_cannot(sample, utl, monkeypatch, program):
+    path = installed_program(program)
+    monkeypatch.setattr(
+        unpacking, "COMPRESSIONS", [replace(one, modules=()) for one in unpacking.COMPRESSIONS]
+    )
+    data = subprocess.run([path, "-c"], input=sample["snapshot"], capture_output=True, check=True).stdout
+    check_decoder(sample, utl, data)
+
+
+def test_zstd_module_decompresses(sample, utl, monkeypatch):
+    monkeypatch.setenv("PATH", "")
+    zstd = pytest.importorskip("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
+    check_decoder(sample, utl, zstd.compress(sample["snapshot"]))
+
+
+def check_decoder(sample, utl, data):
+    assert faults(refusal(utl, data[: len(data) // 2], *RESTORE)) == ["is truncated"]
+    assert faults(refusal(utl, data[:6] + b"\xff" * 20 + data[26:], *RESTORE)) == ["is damaged"]
+    (utl.directory / "file").write_bytes(data)
+    utl.run_ok(*RESTORE, "file")
+    assert restored_rows(utl) == sample["rows"]

@@ -1,0 +1,109 @@
+"""A restore that is interrupted at any step leaves a complete directory, or none that a member starts on."""
+
+import gzip
+import json
+import resource
+import signal
+
+import pytest
+
+from etcdpy.server.startup.bootstrap import STAGING_NAME, DataDirectoryError, lock_data_directory
+from etcdpy.utl.data_directory import resolve_layout
+from tests.support.backups import sample_snapshot
+from tests.support.groups import sized
+
+# Sends a signal at every n-th step, each in a process of its own. A step is a use of a file or a report of
+# progress. The sort gets so little memory that it needs temporary files.
+SCRIPT = """
+import functools, json, os, signal, sys
+import etcdpy.peer.initial_cluster, gzip
+from etcdpy.commandline.progress import Progress
+from etcdpy.utl import database
+from etcdpy.utl.main import main
+
+signal.signal(signal.SIGINT, signal.default_int_handler)
+signal.signal(signal.SIGHUP, signal.SIG_DFL)
+database.import_records = functools.partial(database.import_records, run_rows=100, runs_max=2)
+numbers = json.loads(sys.argv[1])
+
+def stop_at(step, number):
+    left = step
+    def count(*_):
+        nonlocal left
+        left -= 1
+        if left == 0:
+            os.kill(os.getpid(), number)
+    def audit(event, arguments):
+        if event in ("open", "os.mkdir", "os.rename", "os.remove", "os.rmdir", "os.truncate"):
+            if "runs/" in str(arguments[0]) or event == "os.truncate":
+                count()
+    Progress.advance = count
+    sys.addaudithook(audit)
+
+codes = []
+while not codes or codes[-1][1]:
+    run = len(codes) + 1
+    number = numbers[run % len(numbers)]
+    child = os.fork()
+    if not child:
+        stop_at(run * int(sys.argv[2]), number)
+        os._exit(main(["snapshot", "restore", "file", f"--data-dir=runs/{run}/data"]))
+    codes.append((number, os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])))
+sys.stdout.write(json.dumps(codes))
+"""
+
+
+def interrupt_at_every_step(utl, *signals):
+    """Yield the data directory of each run that has no result. Check that the others are complete."""
+    (utl.directory / "file").write_bytes(gzip.compress(sample_snapshot()))
+    (utl.directory / "runs").mkdir()
+    done = utl.run_script(SCRIPT, json.dumps(signals), sized(5, 1))
+    assert done.code == 0, done.errors
+    assert done.error_text == ""
+    codes = json.loads(done.output)
+    assert len(codes) > sized(5, 25)
+    assert codes[-1][1] == 0
+    assert all(code == (130 if number == signal.SIGINT else -number) for number, code in codes[:-1]), codes
+    expected = utl.run_ok("hashkv", "file")
+    for step in range(1, len(codes) + 1):
+        data = utl.directory / "runs" / str(step) / "data"
+        if (data / "member").exists():
+            assert utl.run_ok("hashkv", data / "member/snap/db") == expected
+            assert list(data.glob("member/wal/*.wal"))
+        else:
+            yield data
+
+
+@pytest.mark.sized
+def test_signals_leave_no_directory(utl):
+    unfinished = list(interrupt_at_every_step(utl, signal.SIGINT, signal.SIGTERM, signal.SIGHUP))
+    assert len(unfinished) > sized(3, 15)
+    assert not [data for data in unfinished if data.parent.exists()]
+    assert not list(utl.directory.rglob(STAGING_NAME))
+
+
+@pytest.mark.sized
+def test_no_member_starts_on_what_kill_9_leaves(utl):
+    left = [
+        data for data in interrupt_at_every_step(utl, signal.SIGKILL) if data.exists() and any(data.iterdir())
+    ]
+    assert len(left) > sized(3, 15)
+    for data in left:
+        assert [path.name for path in data.iterdir()] == [STAGING_NAME]
+        assert [path.name for path in (data / STAGING_NAME).iterdir()] in ([], ["member"])
+        with pytest.raises(DataDirectoryError, match="has not finished"):
+            lock_data_directory(resolve_layout(str(data), ""))
+    for data in left[::8]:
+        utl.run_ok("snapshot", "restore", "file", f"--data-dir={data}")
+        assert [path.name for path in data.iterdir()] == ["member"]
+
+
+def test_full_disk_while_unpacking_leaves_no_directory(utl):
+    (utl.directory / "file").write_bytes(gzip.compress(sample_snapshot()))
+    done = utl.run_in_subprocess(
+        *("snapshot", "restore", "file", "--data-dir=new", "--wal-dir=new/log"),
+        before=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (5000, 5000)),
+    )
+    assert done.code == 1
+    assert done.error_text.startswith("Error: cannot unpack file into new")
+    assert [path.name for path in utl.directory.iterdir()] == ["file"]

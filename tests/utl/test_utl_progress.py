@@ -1,0 +1,94 @@
+"""Long commands show progress on a terminal, and leave the same text there as in a file."""
+
+import contextlib
+import os
+import pty
+import re
+import shutil
+import subprocess
+import termios
+import threading
+
+import pytest
+
+from etcdpy.commandline.progress import Progress
+from etcdpy.utl.main import main
+from tests.support.backups import sample_snapshot
+from tests.support.programs import clean_environment, ctl_command
+from tests.support.server import Server
+
+from .conftest import Result
+
+
+@contextlib.contextmanager
+def terminal(columns=0):
+    """Make standard error a terminal. Yield it, and a buffer that is complete after the block."""
+    reading, writing = pty.openpty()
+    termios.tcsetwinsize(writing, (24, columns))
+    received = bytearray()
+
+    def read():
+        with contextlib.suppress(OSError):  # Linux reports the end as an error
+            while data := os.read(reading, 4096):
+                received.extend(data)
+
+    reader = threading.Thread(target=read)
+    reader.start()
+    try:
+        with open(writing, "w") as file, contextlib.redirect_stderr(file):
+            yield file, received
+    finally:
+        reader.join()
+        os.close(reading)
+
+
+def visible(received):
+    """Return the text that remains on the screen."""
+    lines = []
+    for written in received.decode().split("\r\n"):
+        line = ""
+        for part in written.split("\r"):
+            line = part + line[len(part) :]
+        lines.append(line.rstrip())
+    return "\n".join(lines)
+
+
+def test_commands_on_files(utl, tmp_path):
+    (tmp_path / "file").write_bytes(sample_snapshot())
+    for command, shown in (
+        ("snapshot restore file --data-dir=restored", r"Writing the database 100% \[#+\] 0:"),
+        ("defrag --data-dir=restored", r"Rewriting [\d.]+ k?B"),
+        ("export --from=restored --data-dir=exported", r"Writing the database [\d.]+ kB"),
+        ("defrag --data-dir=exported", r"Rewriting [\d.]+ kB"),
+        ("import --from=exported --data-dir=imported", r"Writing the database 100%"),
+    ):
+        with terminal() as (_, received), contextlib.chdir(tmp_path):
+            assert main(command.split()) == 0
+        assert re.search(shown, received.decode()), command
+        if not command.startswith("defrag"):
+            shutil.rmtree(tmp_path / command.rpartition("=")[2])
+        piped, screen = utl.run(*command.split()), Result(0, "", visible(received))
+        assert "\r" not in piped.errors
+        assert screen.error_text == piped.error_text == ""
+        assert [line.split("\t")[0] for line in screen.log_messages] == [
+            line.split("\t")[0] for line in piped.log_messages
+        ]
+
+
+@pytest.mark.cluster
+def test_snapshot_save(candidate, tmp_path):
+    with Server(candidate, tmp_path) as server, terminal() as (file, received):
+        command = [*ctl_command(), f"--endpoints={server.endpoint}", "snapshot", "save", "file"]
+        output = subprocess.check_output(command, stderr=file, cwd=tmp_path, env=clean_environment())
+    assert output.startswith(b"Snapshot saved at file\n")
+    assert re.search(r"Saving 100% \[#+\] (\S+ kB) of \1", received.decode())
+    assert visible(received) == ""
+
+
+def test_line_fits_the_terminal_and_is_erased_after_an_error():
+    with terminal(20) as (_, received), contextlib.suppress(OSError), Progress("Saving", 2000) as progress:
+        progress.advance(500)
+        raise OSError
+    assert b"Saving  25% [#####" in received
+    assert max(map(len, received.split(b"\r"))) == 19
+    assert visible(received) == ""
