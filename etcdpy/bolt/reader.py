@@ -119,13 +119,41 @@ class BoltFile:
         """Return the names of all buckets in ascending order."""
         return list(self._find_roots())
 
-    def items(self, bucket: bytes) -> Iterator[Row]:
-        """Yield the keys and values of a bucket in ascending order. Raises NoSuchBucket and CorruptFile."""
+    def items(self, bucket: bytes, on_leaf: Callable[[int, int], None] | None = None) -> Iterator[Row]:
+        """Yield the keys and values of a bucket in ascending order. Raises NoSuchBucket and CorruptFile.
+
+        Args:
+            on_leaf: called with start and end of each leaf, whose bytes this iteration does not read again.
+        """
         roots = self._find_roots()
         if bucket not in roots:
             raise NoSuchBucket(bucket)
         visited = _VisitedPages(self.meta.high_water)
-        return chain.from_iterable(self._walk_rows(self._root_node(roots[bucket], visited), visited))
+        return chain.from_iterable(self._walk_rows(self._root_node(roots[bucket], visited), visited, on_leaf))
+
+    def arriving_leaves(self, page_id: int, wait: Callable[[int], int]) -> Iterator[list[Row]]:
+        """Yield the rows of the leaves from a page on, in the order of the file and up to the root bucket.
+
+        This needs no branches, so it can read the last bucket of a `DatabaseBuilder` while the file arrives.
+
+        Args:
+            wait: returns the number of bytes that have arrived, when it is at least its argument.
+        """
+        page_bytes, visited = self.meta.page_bytes, _VisitedPages(self.meta.high_water)
+        arrived, previous = 0, b""
+        while page_id < self.meta.high_water:
+            if arrived < (page_id + 1) * page_bytes:
+                arrived = wait((page_id + 1) * page_bytes)
+            node = self._node(page_id, visited)
+            if arrived < node.end:
+                arrived = wait(node.end)
+            if node.flags == LEAF and node.elements:
+                if LEAF_ELEMENT.unpack_from(self._data, node.offset + HEADER_BYTES)[0] == BUCKET_FLAG:
+                    return
+                rows = self._read_leaf(node, previous, 0)
+                previous = rows[-1][0]
+                yield rows
+            page_id = node.end // page_bytes
 
     def check(self) -> None:
         """Read all records and check that every page is either used once or free. Raises CorruptFile."""
@@ -182,11 +210,15 @@ class BoltFile:
         start, end = root
         return self._inline_node(start, end) if end else self._node(start, visited)
 
-    def _walk_rows(self, root: _Node, visited: _VisitedPages) -> Iterator[list[Row]]:
+    def _walk_rows(
+        self, root: _Node, visited: _VisitedPages, on_leaf: Callable[[int, int], None] | None
+    ) -> Iterator[list[Row]]:
         """Yield the rows of each leaf below a node."""
         previous = b""
         for leaf in self._walk_leaves(root, visited):
             rows = self._read_leaf(leaf, previous, 0)
+            if on_leaf is not None:
+                on_leaf(leaf.offset, leaf.end)
             if rows:
                 previous = rows[-1][0]
                 yield rows

@@ -145,6 +145,11 @@ class DatabaseBuilder:
         assert self._root, "the build is not finished"
         return DatabaseLayout(self._root, self._pages.next_id, self._pages.page_bytes)
 
+    @property
+    def next_page(self) -> int:
+        """The id of the page that is written next."""
+        return self._pages.next_id
+
     def add(self, rows: list[Row]) -> bytes:
         """Add records to the current bucket. The keys have to be in ascending order."""
         self._tree.add(rows)

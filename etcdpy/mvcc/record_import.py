@@ -63,7 +63,8 @@ def import_records(
     Args:
         backend: has no records and no committer thread, and nothing else uses it.
         records: (revision, stored KeyValue) pairs of a KEY bucket, in ascending order.
-        leases: ids of the existing leases. A key whose lease is missing is not attached to it.
+        leases: ids of the existing leases. A key whose lease is missing is not attached to it. They are
+            looked up only after the last record, so `records` may still add them.
         on_progress: called often, with the number of steps since its last call. A record takes two: it is
             copied, and indexed or linked. An exception from it ends the import.
 

@@ -18,6 +18,8 @@ MIN_VERSION = "x-min-cluster-version"
 CLUSTER_ID = "x-etcd-cluster-id"
 PEER_URLS = "x-peerurls"
 RAFT_TO = "x-raft-to"
+# Of a snapshot, in hexadecimal: `Database.records_page`. etcd and earlier releases ignore it.
+RECORDS_PAGE = "x-etcdpy-records-page"
 
 # etcd assumes this version if the header is missing, so such a peer is refused.
 _VERSION_DEFAULT = "2.0.0"

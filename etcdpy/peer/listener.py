@@ -21,6 +21,7 @@ from etcdpy.peer.headers import (
     CLUSTER_ID,
     PEER_URLS,
     RAFT_TO,
+    RECORDS_PAGE,
     SERVER_FROM,
     SERVER_VERSION,
     check_request,
@@ -173,7 +174,8 @@ class PeerListener:
         started = now()
         transfers.under_way += 1
         try:
-            await self._local_member.receive_snapshot(message, upload.rest())
+            records_page = parse_id(request.headers.get(RECORDS_PAGE, ""))
+            await self._local_member.receive_snapshot(message, upload.rest(), records_page)
             ok = True
         except (OSError, BackendError, BadSnapshot, BodyError) as error:
             self._log.error("failed to save an incoming database snapshot", error=str(error))

@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, BinaryIO, Protocol
+from typing import TYPE_CHECKING, Protocol
 
+from etcdpy.peer.snapshot_uploads import SnapshotUploads
 from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.snapshots import BadSnapshot
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
-    from etcdpy.raft.messages import Message, Snapshot
+    from etcdpy.raft.messages import Message
     from etcdpy.server.background.hashing import Hashing
     from etcdpy.server.member import Member
     from etcdpy.server.scheduler import Scheduler
@@ -29,6 +30,10 @@ class Database(Protocol):
     @property
     def size_bytes(self) -> int:
         """Total size."""
+
+    @property
+    def records_page(self) -> int:
+        """The page from which the records follow in order. The receiver converts them as they arrive."""
 
     async def read(self, size: int, /) -> bytes:
         """Return the next `size` bytes, fewer at the end. Raises OSError if the snapshot was aborted."""
@@ -89,8 +94,13 @@ class LocalMember(LeaderHandlers, Protocol):
     def downgrade_enabled(self, done: Callable[[int, bytes], None]) -> None:
         """Handle GET /downgrade/enabled."""
 
-    async def receive_snapshot(self, message: Message, database: AsyncIterator[bytes]) -> None:
+    async def receive_snapshot(
+        self, message: Message, database: AsyncIterator[bytes], records_page: int | None
+    ) -> None:
         """Write and fsync the database of a snapshot message, then pass the message to raft.
+
+        Args:
+            records_page: that of the sender's `Database`; None if the sender has named none.
 
         Raises:
             OSError: the database could not be stored.
@@ -113,6 +123,7 @@ class _ScheduledReader:
         self._reader = reader
         self._scheduler = scheduler
         self.size_bytes = reader.size_bytes
+        self.records_page = reader.records_page
         self.close = reader.close
 
     async def read(self, size: int, /) -> bytes:
@@ -144,10 +155,7 @@ class LocalMemberAdapter(PeerApi):
     ) -> None:
         super().__init__(member, hashing)
         self._sender = sender
-        self._received = received
-        # Tasks that receive a snapshot, by sender.
-        self._uploads: dict[int, asyncio.Task[object]] = {}
-        self._converting = asyncio.Lock()
+        self._uploads = SnapshotUploads(received, type(member.state.extension))
 
     async def open_snapshot(self, message: Message) -> tuple[Message, Database]:
         """Create a snapshot of the applied state for a follower that needs entries which were compacted."""
@@ -167,7 +175,9 @@ class LocalMemberAdapter(PeerApi):
         file = await made
         return replace(message, snapshot=file.head), _ScheduledReader(file, self.member.scheduler)
 
-    async def receive_snapshot(self, message: Message, database: AsyncIterator[bytes]) -> None:
+    async def receive_snapshot(
+        self, message: Message, database: AsyncIterator[bytes], records_page: int | None
+    ) -> None:
         """Store the received database in our format before raft processes the message."""
         snapshot, member = message.snapshot, self.member
         if snapshot is None or message.to != self.member_id or self.is_removed(message.from_):
@@ -175,37 +185,7 @@ class LocalMemberAdapter(PeerApi):
         fields = {"from": f"{message.from_:x}", "snapshot-index": snapshot.index}
         member.log.info("receiving database snapshot", **fields)
         started = member.clock()
-        staging = await self._write_to_staging(message.from_, database)
-        size = staging.tell()
-        # The thread continues if the sender disconnects now, so its task must keep the file and the lock.
-        await asyncio.shield(asyncio.create_task(self._convert(staging, snapshot)))
+        size = await self._uploads.store(message.from_, snapshot, database, records_page)
         member.metrics.received_databases_s.observe(member.clock() - started)
         member.log.info("received and saved database snapshot", **fields, bytes=size)
         self.step(message)
-
-    async def _write_to_staging(self, sender: int, database: AsyncIterator[bytes]) -> BinaryIO:
-        """Write the database to a temporary file. A new upload of a sender cancels its previous one."""
-        task = asyncio.current_task()
-        assert task is not None, "not called by a task"
-        previous = self._uploads.get(sender)
-        if previous is not None:
-            previous.cancel()
-        self._uploads[sender] = task
-        staging = self._received.open_staging()
-        try:
-            async for chunk in database:
-                staging.write(chunk)  # does not block: it goes to the page cache
-            staging.flush()
-        except BaseException:
-            staging.close()
-            raise
-        finally:
-            if self._uploads.get(sender) is task:
-                del self._uploads[sender]
-        return staging
-
-    async def _convert(self, staging: BinaryIO, snapshot: Snapshot) -> None:
-        async with self._converting:
-            with staging:
-                extension = type(self.member.state.extension)
-                await asyncio.to_thread(self._received.convert, staging, snapshot, extension)

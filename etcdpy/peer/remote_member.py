@@ -13,7 +13,7 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from etcdpy.peer.codec import AppDecoder, AppEncoder, MessageDecoder, MessageEncoder
-from etcdpy.peer.headers import OLDEST_STREAM_VERSION, RAFT_TO, SERVER_VERSION, major_minor
+from etcdpy.peer.headers import OLDEST_STREAM_VERSION, RAFT_TO, RECORDS_PAGE, SERVER_VERSION, major_minor
 from etcdpy.peer.metrics import UNKNOWN_PEER
 from etcdpy.peer.probing import Prober
 from etcdpy.raft import codec as raft_codec
@@ -42,6 +42,10 @@ SNAPSHOT_CHUNK_BYTES = 256 * 1024
 SNAPSHOT_CHUNK_TIMEOUT_S = 60.0
 # The receiver responds only after it has stored and perhaps converted the whole database.
 SNAPSHOT_RESPONSE_TIMEOUT_S = 3600.0
+# After a failed snapshot, the next one waits for this multiple of its duration. Otherwise a member without
+# room would keep the leader reading its whole database all the time.
+SNAPSHOT_PAUSE_RATIO = 4
+SNAPSHOT_PAUSE_S_MAX = 5.0
 
 
 class StreamWriter:
@@ -135,6 +139,7 @@ class RemoteMember:
         self._refusing_urls: set[str] = set()
         self._pipeline: deque[Message] = deque()
         self._pipeline_workers = 0
+        self._next_snapshot_at = 0.0
         self._tasks: set[asyncio.Task[None]] = set()
         self._loop = asyncio.get_running_loop()
         self._read_timeout_s = read_timeout_s
@@ -229,6 +234,7 @@ class RemoteMember:
             self._report_unsent()
 
     async def _send_snapshot(self, message: Message) -> None:
+        await asyncio.sleep(max(0.0, self._next_snapshot_at - self._loop.time()))
         ok = False
         transfers, started = self._metrics.sent_snapshots, self._loop.time()
         transfers.under_way += 1
@@ -241,9 +247,13 @@ class RemoteMember:
         except OSError as error:
             self._log.warn("failed to create a snapshot", to=f"{self.member_id:x}", error=error)
         finally:
-            transfers.finish(ok, self._loop.time() - started)
+            now = self._loop.time()
+            transfers.finish(ok, now - started)
             # Without a report raft would wait for this follower forever.
             if not ok:
+                self._next_snapshot_at = now + min(
+                    SNAPSHOT_PAUSE_RATIO * (now - started), SNAPSHOT_PAUSE_S_MAX
+                )
                 self._report_unsent()
             self._local_member.report_snapshot(self.member_id, ok)
 
@@ -260,6 +270,7 @@ class RemoteMember:
                 yield chunk
 
         headers = {**self._headers, "Content-Type": "application/octet-stream"}
+        headers[RECORDS_PAGE] = f"{database.records_page:x}"
         url = self._url()
         is_accepted = await self._is_accepted(
             url,

@@ -112,13 +112,13 @@ class Life:
         error = await asyncio.wait_for(done, WAIT_S)
         assert error is None, error
 
-    async def saved_snapshot(self) -> tuple[Snapshot, bytes]:
+    async def saved_snapshot(self) -> tuple[Snapshot, bytes, int]:
         """Create a snapshot as for a client or a follower."""
-        done: asyncio.Future[tuple[Snapshot, bytes]] = asyncio.get_running_loop().create_future()
+        done: asyncio.Future[tuple[Snapshot, bytes, int]] = asyncio.get_running_loop().create_future()
 
         def made(file: SnapshotReader | None, error: Exception | None) -> None:
             assert file is not None, error
-            done.set_result((file.head, file.read(file.size_bytes)))
+            done.set_result((file.head, file.read(file.size_bytes), file.records_page))
             file.close()
 
         self._server.api.open_snapshot(made)
@@ -360,6 +360,7 @@ class Install(Scenario):
         self._behind = place / "behind"
         self._head: Snapshot | None = None
         self._data = b""
+        self._records_page = 0
         self._seen: list[Seen] = []
 
     def prepare(self) -> None:
@@ -367,7 +368,7 @@ class Install(Scenario):
             await (await live(self._behind, _ignore, calls()[:20])).stop()
             shutil.copytree(self._behind, self._place / "ahead")
             life = await live(self._place / "ahead", _ignore, calls()[20:])
-            self._head, self._data = await life.saved_snapshot()
+            self._head, self._data, self._records_page = await life.saved_snapshot()
             self._seen.append((life.state(), life.hash_kv()))
             await life.stop()
             shutil.copytree(self._behind, self._place / "reference")
@@ -394,9 +395,9 @@ class Install(Scenario):
         parts = bootstrap.bootstrap(config, Logger.silent(), None, platform)
         head, received = self._head, databases.received
         assert head is not None, "not prepared"
-        with received.open_staging() as staging:
+        with received.open_staging(self._records_page) as staging:
             staging.write(self._data)
-            staging.flush()
+            staging.end()
             received.convert(staging, head, V2Extension)
         ready = Ready(snapshot=head, hard_state=HardState(head.term, 0, head.index), must_sync=True)
         job = parts.storage.save_job(ready)

@@ -34,6 +34,7 @@ class FakeDatabase:
     """The database of an outgoing snapshot."""
 
     size_bytes = 40_000
+    records_page = 26
 
     def __init__(self) -> None:
         self._data = b"page" * 10_000
@@ -95,7 +96,10 @@ class FakeMember:
     def downgrade_enabled(self, done: Callable[[int, bytes], None]) -> None:
         done(200, b"false")
 
-    async def receive_snapshot(self, message: Message, database: AsyncIterator[bytes]) -> None:
+    async def receive_snapshot(
+        self, message: Message, database: AsyncIterator[bytes], records_page: int | None
+    ) -> None:
+        assert records_page in (None, FakeDatabase.records_page)
         self.databases.append(b"".join([chunk async for chunk in database]))
         self.step(message)
 

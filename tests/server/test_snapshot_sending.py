@@ -68,7 +68,7 @@ def check(server):
 def leave_room(server, share):
     state = server.member.state
     state.backend.flush_sync()
-    state.quota.limit_bytes = int(state.backend.size_in_use_bytes / (1 - share))
+    state.quota.limit_bytes = int(state.backend.live_bytes / (1 - share))
 
 
 async def paused_compaction_of(server, client, **kind):

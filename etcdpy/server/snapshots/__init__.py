@@ -10,6 +10,7 @@ from etcdpy.server.snapshots.contents import (
     describe,
     encode_conf_state,
 )
+from etcdpy.server.snapshots.incoming import IncomingFile
 from etcdpy.server.snapshots.receiving import LOCK_SUFFIX, BadSnapshot, ReceivedDatabases
 from etcdpy.server.snapshots.sending import SnapshotSender
 from etcdpy.server.snapshots.stream import SnapshotAborted, SnapshotReader
@@ -22,6 +23,7 @@ __all__ = [
     "STORAGE_VERSION",
     "TERM",
     "BadSnapshot",
+    "IncomingFile",
     "ReceivedDatabases",
     "SnapshotAborted",
     "SnapshotReader",

@@ -58,7 +58,7 @@ class PausedCompaction:
     def _quota_room(self) -> float:
         """Return the share of the quota that writes can still use."""
         limit = self._state.quota.limit_bytes
-        return 1.0 if limit < 0 else 1 - self._state.backend.size_in_use_bytes / limit
+        return 1.0 if limit < 0 else 1 - self._state.backend.live_bytes / limit
 
     def _volume_room(self) -> int:
         """Return the bytes that writes can still use on the volume, with the free pages of the file."""

@@ -2,14 +2,15 @@
 
 Raft receives the snapshot message after that file has been synced. When the log names the snapshot, the file
 replaces the member's database. If the member dies before that, it finds the file at its next start.
+
+A transfer that would fill the volume fails before it does, because the member needs room to go on.
 """
 
 from __future__ import annotations
 
-import mmap
-import tempfile
 from contextlib import suppress
-from typing import TYPE_CHECKING, BinaryIO
+from itertools import chain
+from typing import TYPE_CHECKING
 
 from etcdpy import bolt
 from etcdpy.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
@@ -19,11 +20,13 @@ from etcdpy.fsync import sync_path
 from etcdpy.mvcc import CorruptStore
 from etcdpy.mvcc.record_import import import_records
 from etcdpy.server.snapshots.contents import CONSISTENT_INDEX
+from etcdpy.server.snapshots.incoming import IncomingFile
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterator
     from pathlib import Path
 
+    from etcdpy.backend.long_keys import Row
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.extension import Extension
 
@@ -44,12 +47,14 @@ class ReceivedDatabases:
         """Return the path of the database for the snapshot at `index`."""
         return self._directory / f"{index:016x}.snap.db"
 
-    def open_staging(self) -> BinaryIO:
-        """Return an unnamed temporary file for the received bytes."""
-        return tempfile.TemporaryFile(dir=self._directory)
+    def open_staging(self, records_page: int | None = None) -> IncomingFile:
+        """Return a temporary file for the received bytes."""
+        return IncomingFile(self._directory, records_page)
 
-    def convert(self, source: BinaryIO, head: Snapshot, extension: type[Extension]) -> None:
+    def convert(self, source: IncomingFile, head: Snapshot, extension: type[Extension]) -> None:
         """Convert a received bbolt file to a database of this program and fsync it. Runs in a worker thread.
+
+        The contents of `source` are lost.
 
         Raises:
             BadSnapshot: the file is damaged or does not belong to the raft snapshot `head`.
@@ -61,11 +66,8 @@ class ReceivedDatabases:
         staging = target.with_name("tmp." + target.name)
         _remove(staging)
         try:
-            with (
-                mmap.mmap(source.fileno(), 0, access=mmap.ACCESS_READ) as data,
-                bolt.BoltFile(data) as reader,
-            ):
-                _convert(reader, staging, head, extension)
+            with source.open() as reader:
+                _convert(source, reader, staging, head, extension)
         except (ValueError, bolt.BoltError, CorruptStore, CorruptMembership) as error:
             # ValueError: an empty file cannot be mapped, or the membership cannot be parsed.
             _remove(staging)
@@ -100,27 +102,26 @@ class ReceivedDatabases:
                 path.unlink(missing_ok=True)
 
 
-def _convert(reader: bolt.BoltFile, target: Path, head: Snapshot, extension: type[Extension]) -> None:
-    known = set(reader.buckets())
-    with_records = NAMES[Bucket.KEY]
-    leases = set()
+def _convert(
+    source: IncomingFile, reader: bolt.BoltFile, target: Path, head: Snapshot, extension: type[Extension]
+) -> None:
+    leases: set[int] = set()
+
+    def after_records() -> Iterator[Row]:
+        """Copy the other buckets, which may arrive last, and free the file before the index needs room."""
+        leases.update(_copy_small_buckets(reader, backend))
+        source.discard()
+        _check_index(backend, head)
+        yield from ()
+
     backend = Backend.open(target, batch_operations_max=1 << 30, sync=False)
     try:
-        for bucket in ETCD_BUCKETS:
-            name = NAMES[bucket]
-            if name not in known or name == with_records:
-                continue
-            for key, value in reader.items(name):
-                backend.put(bucket, key, value)
-                if bucket is Bucket.LEASE:
-                    leases.add(int.from_bytes(key, "big", signed=True))
-        _check_index(backend, head)
+        records = chain(source.records(reader), after_records())
+        import_records(backend, records, leases, lambda _: source.check_room())
         if head.data:
             # Members of 3.5 store the whole membership only in the JSON data, not in the database.
             Membership(backend).replace(load_store(head.data))
             extension.import_snapshot(head.data, backend)
-        backend.flush_sync()
-        import_records(backend, _records(reader, with_records, known), leases)
         backend.set_consistent(head.index, head.term)
         backend.flush_sync()
         backend.sync()
@@ -128,9 +129,16 @@ def _convert(reader: bolt.BoltFile, target: Path, head: Snapshot, extension: typ
         backend.abandon()
 
 
-def _records(reader: bolt.BoltFile, name: bytes, known: set[bytes]) -> Iterable[tuple[bytes, bytes]]:
-    records: Iterator[tuple[bytes, bytes]] = reader.items(name) if name in known else iter(())
-    return records
+def _copy_small_buckets(reader: bolt.BoltFile, backend: Backend) -> list[int]:
+    """Copy all buckets but `key`. Return the ids of the leases."""
+    known, leases = reader.buckets(), []
+    for bucket in ETCD_BUCKETS:
+        if NAMES[bucket] in known and bucket is not Bucket.KEY:
+            for key, value in reader.items(NAMES[bucket]):
+                backend.put(bucket, key, value)
+                if bucket is Bucket.LEASE:
+                    leases.append(int.from_bytes(key, "big", signed=True))
+    return leases
 
 
 def _check_index(backend: Backend, head: Snapshot) -> None:

@@ -143,6 +143,11 @@ class OpenSnapshot:
             yield rows
             start = rows[-1][0] + AFTER
 
+    @property
+    def records_page(self) -> int:
+        """The first page of the bucket `key`. Only the root follows its pages, whose leaves are in order."""
+        return self._builder.next_page
+
     def pieces(self) -> Iterator[bytes]:
         """Yield the file in pieces, some of which are empty. Call `check` before each."""
         yield self.layout.encode()
@@ -174,6 +179,7 @@ class SnapshotReader:
         self._offset = 0
         self.head = snapshot.head
         self.version = snapshot.version
+        self.records_page = snapshot.records_page
         self.size_bytes = self._unencoded_bytes = snapshot.layout.size_bytes
         snapshot.readers += 1
 

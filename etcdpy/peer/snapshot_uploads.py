@@ -1,0 +1,77 @@
+"""Stores the databases that other members upload with their snapshots."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Iterator
+
+    from etcdpy.raft.messages import Snapshot
+    from etcdpy.server.extension import Extension
+    from etcdpy.server.snapshots import IncomingFile, ReceivedDatabases
+
+
+class SnapshotUploads:
+    """Receives one upload of each sender at a time, and converts one of all at a time."""
+
+    def __init__(self, received: ReceivedDatabases, extension: type[Extension]) -> None:
+        self._received = received
+        self._extension = extension
+        self._uploads: dict[int, asyncio.Task[object]] = {}  # by sender
+        self._lock = asyncio.Lock()
+        self._converting: set[IncomingFile] = set()  # also those that wait for the lock
+
+    async def store(
+        self, sender: int, head: Snapshot, database: AsyncIterator[bytes], records_page: int | None
+    ) -> int:
+        """Receive a database, convert it and fsync it. Return the number of bytes received."""
+        conversion: asyncio.Task[None] | None = None
+        with self._received.open_staging(records_page) as file:
+            with self._only_upload_of(sender):
+                async for chunk in database:
+                    file.write(chunk)
+                    if conversion is None:
+                        if file.can_be_read_early and not self._converting:
+                            conversion = self._start_conversion(file, head)
+                    elif conversion.done():
+                        conversion.result()
+            file.end()
+            for other in self._converting:
+                if not other.is_complete:
+                    other.close()  # its sender may be slow, and must not delay this one
+            # The thread continues if the sender disconnects now, so its task must keep the lock.
+            await asyncio.shield(conversion or self._start_conversion(file, head))
+        return file.size_bytes
+
+    @contextmanager
+    def _only_upload_of(self, sender: int) -> Iterator[None]:
+        """Cancel the previous upload of a sender."""
+        task = asyncio.current_task()
+        assert task is not None, "not called by a task"
+        previous = self._uploads.get(sender)
+        if previous is not None:
+            previous.cancel()
+        self._uploads[sender] = task
+        try:
+            yield
+        finally:
+            if self._uploads.get(sender) is task:
+                del self._uploads[sender]
+
+    def _start_conversion(self, file: IncomingFile, head: Snapshot) -> asyncio.Task[None]:
+        async def convert() -> None:
+            async with self._lock:
+                await asyncio.to_thread(self._received.convert, file, head, self._extension)
+
+        def ended(task: asyncio.Task[None]) -> None:
+            self._converting.remove(file)
+            if not task.cancelled():
+                task.exception()  # otherwise asyncio logs it if the upload has failed first
+
+        self._converting.add(file)
+        task = asyncio.create_task(convert())
+        task.add_done_callback(ended)
+        return task

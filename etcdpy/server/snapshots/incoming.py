@@ -1,0 +1,191 @@
+"""The temporary file of a snapshot that is being received: the event loop writes it, and a thread reads it.
+
+bbolt's pages may be in any order, so a file is read when it is complete. etcdpy sends the records in their
+order and names their first page. Such a file can be read while it arrives.
+"""
+
+from __future__ import annotations
+
+import errno
+import mmap
+import shutil
+import sys
+import tempfile
+from contextlib import contextmanager, suppress
+from itertools import chain
+from threading import Condition
+from typing import TYPE_CHECKING, Self
+
+from etcdpy import bolt
+from etcdpy.backend import NAMES, Bucket
+from etcdpy.bolt.page import META_PAGES, Meta, decode_meta
+from etcdpy.proto.sizes import human_bytes
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from etcdpy.backend.long_keys import Row
+
+# What a transfer leaves free for the member: this share of the volume, but no more than so many bytes.
+RESERVE_SHARE = 0.04
+RESERVE_BYTES_MAX = 32 << 20
+# With less room than this multiple of its size, a file is freed while it is read, which is slower. Short
+# values need that much for the file, the new database with its index, and the sorting of the index.
+ROOMY_RATIO = 5
+HOLE_BYTES_MAX = 1 << 20
+
+_KEY = NAMES[Bucket.KEY]
+
+
+class IncomingFile:
+    """A bbolt file without a name, so that neither an error nor a crash leaves it behind.
+
+    Args:
+        records_page: the first page of the bucket `key`, if its pages are the last ones and in order.
+
+    Attributes:
+        size_bytes: how much has arrived.
+    """
+
+    def __init__(self, directory: Path, records_page: int | None = None) -> None:
+        self._directory = directory
+        self._records_page = records_page
+        self._file = tempfile.TemporaryFile(dir=directory)  # noqa: SIM115  # see `close`
+        self._room_before = self._room()
+        self._changed = Condition()
+        self._meta: Meta | None = None  # if the file can be read early
+        self._holes: _Holes | None = None
+        self.size_bytes = 0
+        self.is_complete = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Remove the file. Writing fails, and so does a thread that waits for more."""
+        with self._changed, suppress(OSError):  # closing writes the buffer, which fails on a full volume
+            self._changed.notify_all()
+            self._file.close()
+
+    def check_room(self, size_bytes: int = 0) -> None:
+        """Raise OSError unless so many more bytes fit on the volume, besides a reserve."""
+        missing = size_bytes - self._room()
+        if missing > 0:
+            lack = f"at least {human_bytes(missing)} more must be free"
+            raise OSError(errno.ENOSPC, f"no room for the snapshot in {self._directory}: {lack}")
+
+    def _room(self) -> int:
+        volume = shutil.disk_usage(self._directory)
+        if not volume.total:
+            return sys.maxsize  # the file system reports no size
+        return volume.free - min(int(RESERVE_SHARE * volume.total), RESERVE_BYTES_MAX)
+
+    def _check_open(self) -> None:
+        if self._file.closed:
+            raise OSError("the transfer was aborted")
+
+    # Writing.
+
+    def write(self, chunk: bytes) -> None:
+        """Append bytes. This does not block, because they go to the page cache. Raises OSError."""
+        meta = None if self.size_bytes else decode_meta(chunk)
+        # The first page has the size, so a file that cannot fit is refused at once.
+        needed = len(chunk) if meta is None else meta.high_water * meta.page_bytes
+        self.check_room(needed)
+        with self._changed:
+            self._check_open()
+            if meta is not None and self._records_page is not None and self._is_roomy(needed):
+                self._file.truncate(needed)  # so that all of it can be mapped
+                self._meta = meta
+            self._file.write(chunk)
+            self._file.flush()
+            self.size_bytes += len(chunk)
+            self._changed.notify_all()
+
+    def end(self) -> None:
+        """Note that everything has arrived."""
+        with self._changed:
+            self.is_complete = True
+            self._changed.notify_all()
+
+    def _is_roomy(self, size_bytes: int) -> bool:
+        return self._room_before >= ROOMY_RATIO * size_bytes
+
+    # Reading.
+
+    @property
+    def can_be_read_early(self) -> bool:
+        """Whether `open` may be called before `end`."""
+        return self._meta is not None
+
+    @contextmanager
+    def open(self) -> Iterator[bolt.BoltFile]:
+        """Map the file. Read `records` first, because only then has the rest arrived."""
+        if self._meta is not None:
+            self._wait(META_PAGES * self._meta.page_bytes)
+        with self._changed:
+            self._check_open()
+            data = mmap.mmap(self._file.fileno(), 0)
+        with data, bolt.BoltFile(data) as reader:
+            self._holes = None if self._is_roomy(len(data)) else _Holes(data)
+            yield reader
+
+    def records(self, reader: bolt.BoltFile) -> Iterator[Row]:
+        """Return the rows of the bucket `key`. They can be read only once."""
+        return chain.from_iterable(self._record_parts(reader))
+
+    def _record_parts(self, reader: bolt.BoltFile) -> Iterator[Iterator[Row] | list[Row]]:
+        count = 0
+        if self._meta is not None and self._records_page is not None:
+            for rows in reader.arriving_leaves(self._records_page, self._wait):
+                count += len(rows)
+                yield rows
+            self._wait(reader.size_bytes)
+        if count:
+            expected = reader.check_pages().get(_KEY, 0)
+            if count != expected:
+                raise bolt.CorruptFile(f"{count} of {expected} records are after page {self._records_page}")
+        elif _KEY in reader.buckets():  # also a few records that have no page of their own
+            yield reader.items(_KEY, None if self._holes is None else self._holes.add)
+
+    def _wait(self, size_bytes: int) -> int:
+        """Wait until so many bytes have arrived, and return their number."""
+        with self._changed:
+            while self.size_bytes < size_bytes:
+                if self.is_complete:
+                    raise bolt.CorruptFile(f"the file ends after {self.size_bytes} bytes")
+                self._check_open()
+                self._changed.wait()
+            return self.size_bytes
+
+    def discard(self) -> None:
+        """Free the whole file. Nothing may read it any more."""
+        with self._changed:
+            if not self._file.closed:
+                self._file.truncate(0)
+
+
+class _Holes:
+    """Returns the parts of a mapped file that have been read to the file system, where that is possible."""
+
+    def __init__(self, data: mmap.mmap) -> None:
+        self._data = data
+        self._start = self._end = 0
+
+    def add(self, start: int, end: int) -> None:
+        """Free these bytes, together with their neighbours if those follow."""
+        if start != self._end or end - self._start > HOLE_BYTES_MAX:
+            self._free()
+            self._start = start
+        self._end = end
+
+    def _free(self) -> None:
+        # The pages of the file may be smaller than those of the system.
+        start, end = self._start + -self._start % mmap.PAGESIZE, self._end - self._end % mmap.PAGESIZE
+        if start < end and sys.platform == "linux":
+            with suppress(OSError):
+                self._data.madvise(mmap.MADV_REMOVE, start, end - start)
