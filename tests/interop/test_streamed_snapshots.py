@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import subprocess
@@ -9,11 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from etcdpy import embed
 from etcdpy.bolt import BoltFile
 from etcdpy.proto import rpc_pb2 as pb
 from tests.crash.test_failing_disk import on_small_disk
 from tests.support.client import Client
-from tests.support.programs import built_kind, built_programs, candidate_kind
+from tests.support.programs import built_kind, built_programs
 from tests.support.server import Server
 from tests.support.waiting import eventually
 from tests.support.writers import Writers
@@ -26,25 +28,39 @@ def contents(client):
     return list(client.range(b"\0", b"\0").kvs), sorted(lease.ID for lease in leases), client.revision()
 
 
+def write_history(client, release):
+    if release == "3.6":  # it refuses the storage version 3.7, also in snapshots of etcd
+        downgrade = pb.DowngradeRequest(action=pb.DowngradeRequest.ENABLE, version="3.6")
+        eventually(lambda: isinstance(client.outcome(downgrade), pb.DowngradeResponse))
+        eventually(lambda: client.call(pb.StatusRequest()).storageVersion == "3.6.0")
+    for number in range(1, 151):
+        client.call(pb.LeaseGrantRequest(ID=number, TTL=1000))
+        client.put(b"%d" % (number % 30), b"v" * (number % 7 * 900), lease=number)
+        if not number % 11:
+            client.delete(b"%d" % (number % 30))
+    client.call(pb.CompactionRequest(revision=120))
+
+
+async def snapshot_during_a_compaction(release):
+    """Return the snapshot, and the contents and the hash of the store."""
+    async with embed.member() as server:
+        with Client(server.client_urls[0].removeprefix("http://")) as client:
+            store = server.member.state.store
+            server.member.background.compactions._is_sleeping = True  # only the steps below are done
+            await asyncio.to_thread(write_history, client, release)
+            store.backend.flush_sync()
+            while store.metrics.compacted_records < 40:
+                assert store.compactor.step(5)
+            return await asyncio.to_thread(
+                lambda: (client.snapshot(), contents(client), client.hash_kv().hash)
+            )
+
+
 @pytest.mark.parametrize(
     "release", ["3.7", *(pytest.param(old, marks=pytest.mark.slow) for old in ("3.6", "3.5", "3.5.1"))]
 )
 def test_etcd_finishes_the_compaction_that_a_snapshot_has_interrupted(tmp_path, release):
-    flags = ["--compaction-batch-limit=20", "--compaction-sleep-interval=1h"]
-    with Server(candidate_kind("etcdpy"), tmp_path / "ours", flags) as ours, Client(ours.endpoint) as client:
-        if release == "3.6":  # it refuses the storage version 3.7, also in snapshots of etcd
-            downgrade = pb.DowngradeRequest(action=pb.DowngradeRequest.ENABLE, version="3.6")
-            eventually(lambda: isinstance(client.outcome(downgrade), pb.DowngradeResponse))
-            eventually(lambda: client.call(pb.StatusRequest()).storageVersion == "3.6.0")
-        for number in range(1, 151):
-            client.call(pb.LeaseGrantRequest(ID=number, TTL=1000))
-            client.put(b"%d" % (number % 30), b"v" * (number % 7 * 900), lease=number)
-            if not number % 11:
-                client.delete(b"%d" % (number % 30))
-        client.call(pb.CompactionRequest(revision=120))
-        expected, digest = contents(client), client.hash_kv().hash
-        eventually(lambda: sum(1 for _ in BoltFile(client.snapshot()).items(b"key")) < 163)
-        data = client.snapshot()
+    data, expected, digest = asyncio.run(snapshot_during_a_compaction(release))
     assert b"finishedCompactRev" not in dict(BoltFile(data).items(b"meta"))
     (tmp_path / "backup").write_bytes(data)
     etcd = Server(built_kind(release), tmp_path / "etcd")

@@ -5,15 +5,14 @@ from __future__ import annotations
 import asyncio
 import mmap
 import os
-import shutil
 import tempfile
 from contextlib import suppress
-from types import SimpleNamespace
 
 import pytest
 
 from etcdpy import bolt
 from etcdpy.backend import Backend, Bucket
+from etcdpy.backend.volume import Volume
 from etcdpy.mvcc.records import encode_revision
 from etcdpy.peer.snapshot_uploads import SnapshotUploads
 from etcdpy.proto.kv_pb2 import KeyValue
@@ -136,12 +135,12 @@ def convert_on_volume(directory, monkeypatch, share, page_bytes=4096):
     """Receive and convert on a volume of `share` times the size of the received file."""
     received, (data, page), unnamed = ReceivedDatabases(directory), snapshot_of(RECORDS, page_bytes), []
 
-    def disk_usage(path):
+    def volume_of(path):
         files = [*map(os.fstat, unnamed), *(file.stat() for file in directory.iterdir())]
         total = int(share * len(data))
-        return SimpleNamespace(total=total, free=total - 512 * sum(file.st_blocks for file in files))
+        return Volume(0, total, total - 512 * sum(file.st_blocks for file in files))
 
-    monkeypatch.setattr(shutil, "disk_usage", disk_usage)
+    monkeypatch.setattr(incoming, "volume_of", volume_of)
     with received.open_staging(page) as staging:
         unnamed.append(staging._file.fileno())
         staging.write(data)
@@ -165,7 +164,7 @@ def test_a_conversion_that_would_fill_the_volume_fails_and_leaves_nothing(tmp_pa
 
 
 def test_a_member_without_room_refuses_snapshots_until_there_is_some(tmp_path, monkeypatch):
-    volume = SimpleNamespace(total=1 << 40, free=incoming.RESERVE_BYTES_MAX + 1000)
+    volume = Volume(0, 1 << 40, incoming.RESERVE_BYTES_MAX + 1000)
 
     async def scenario():
         async with cluster(tmp_path, snapshot_count=10, snapshot_catchup_entries=2) as servers:
@@ -174,13 +173,13 @@ def test_a_member_without_room_refuses_snapshots_until_there_is_some(tmp_path, m
             isolate(servers, lagging)
             for number in range(40):
                 await put(leader, b"key", b"%d" % number)
-            monkeypatch.setattr(shutil, "disk_usage", lambda path: volume)
+            monkeypatch.setattr(incoming, "volume_of", lambda path: volume)
             isolate(servers, lagging, heal=True)
             transfers = lagging.peers.transport.metrics.peer(leader.member.member_id).received_snapshots
             await wait_until(lambda: transfers.failed)
             assert lagging.member.state.store.revision < 40
             assert not lagging.member.is_stopped
-            volume.free = 1 << 39
+            monkeypatch.undo()
             await wait_until(lambda: lagging.member.state.store.revision > 40)
 
     run(scenario())

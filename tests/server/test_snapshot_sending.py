@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 from types import SimpleNamespace
 
 import pytest
@@ -243,15 +242,15 @@ async def test_a_follower_that_reads_is_not_aborted_for_room(server, client):
 
 @with_member
 async def test_a_snapshot_is_aborted_when_half_of_the_volumes_room_is_gone(server, client):
-    with pytest.MonkeyPatch.context() as patch:
-        volume = SimpleNamespace(total=1 << 40, free=1 << 39)
-        patch.setattr(shutil, "disk_usage", lambda path: volume)
-        reader = await paused_compaction_of(server, client)
-        volume.free = 3 << 37
+    reader = await paused_compaction_of(server, client)
+    volumes = server.member.background.space.volumes
+    server.api._snapshots._paused = None  # it has noted the room of the real volume
+    for writable in (100 << 20, 60 << 20):
+        volumes.writable_bytes = writable
         check(server)
-        assert reader.read(10)
-        volume.free = 1 << 37
-        check(server)
+        assert server.member.state.store.compactor.pauses
+    volumes.writable_bytes = 50 << 20
+    check(server)
     with pytest.raises(SnapshotAborted, match="volume is filling up"):
         reader.read(reader.size_bytes)
 
@@ -259,12 +258,28 @@ async def test_a_snapshot_is_aborted_when_half_of_the_volumes_room_is_gone(serve
 @with_member
 async def test_overlapping_snapshots_let_a_compaction_run_but_no_follower_waits_for_a_client(server, client):
     first = await paused_compaction_of(server, client)
-    advance(server, paused_compaction.OVERDUE_S + 1)
+    assert len(read_rest(await open_snapshot(server))[b"key"]) == 80
+    advance(server, paused_compaction.OVERLAP_S_MAX + 1)
+    first.read(10)
     second = open_snapshot(server)
     assert len(read_rest(await open_snapshot(server, is_for_follower=True))[b"key"]) == 80
     assert not second.done()
     first.close()
     assert len(read_rest(await second)[b"key"]) == 40
+
+
+@with_member
+async def test_a_long_compaction_and_snapshots_take_turns(server, client):
+    server.member.background.compactions._is_sleeping = True  # so it does not end
+    first = await paused_compaction_of(server, client)
+    advance(server, paused_compaction.TURN_S + 1)
+    check(server)
+    first.close()
+    second = open_snapshot(server)
+    check(server)
+    assert not server.member.state.store.compactor.pauses
+    advance(server, paused_compaction.TURN_S + 1)
+    assert len(read_rest(await second)[b"key"]) == 80
 
 
 @with_member

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import errno
 import mmap
-import shutil
 import sys
 import tempfile
 from contextlib import contextmanager, suppress
@@ -18,6 +17,7 @@ from typing import TYPE_CHECKING, Self
 
 from etcdpy import bolt
 from etcdpy.backend import NAMES, Bucket
+from etcdpy.backend.volume import volume_of
 from etcdpy.bolt.page import META_PAGES, Meta, decode_meta
 from etcdpy.proto.sizes import human_bytes
 
@@ -27,9 +27,10 @@ if TYPE_CHECKING:
 
     from etcdpy.backend.long_keys import Row
 
-# What a transfer leaves free for the member: this share of the volume, but no more than so many bytes.
-RESERVE_SHARE = 0.04
-RESERVE_BYTES_MAX = 32 << 20
+# What a transfer leaves free for the member: this share of the volume, but no more than so many bytes. Both
+# are above the reserve below which the member would raise NOSPACE (`space.volumes`).
+RESERVE_SHARE = 0.03
+RESERVE_BYTES_MAX = 384 << 20
 # With less room than this multiple of its size, a file is freed while it is read, which is slower. Short
 # values need that much for the file, the new database with its index, and the sorting of the index.
 ROOMY_RATIO = 5
@@ -79,10 +80,10 @@ class IncomingFile:
             raise OSError(errno.ENOSPC, f"no room for the snapshot in {self._directory}: {lack}")
 
     def _room(self) -> int:
-        volume = shutil.disk_usage(self._directory)
-        if not volume.total:
-            return sys.maxsize  # the file system reports no size
-        return volume.free - min(int(RESERVE_SHARE * volume.total), RESERVE_BYTES_MAX)
+        volume = volume_of(self._directory)
+        if volume is None:
+            return sys.maxsize
+        return volume.available_bytes - min(int(RESERVE_SHARE * volume.size_bytes), RESERVE_BYTES_MAX)
 
     def _check_open(self) -> None:
         if self._file.closed:

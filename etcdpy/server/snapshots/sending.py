@@ -104,17 +104,14 @@ class SnapshotSender:
         self._member.state.backend.flush(flushed)
 
     def _compacts_first(self) -> bool:
-        """Return whether the next snapshot waits for a compaction. A follower's never waits for a client."""
+        """Return whether the next snapshot waits for a compaction."""
         member = self._member
-        compactor = member.state.store.compactor
-        if self._paused is not None and self._paused.is_finished:
+        if self._paused is not None and self._paused.is_over(member.clock()):
             self._paused = None  # later compactions do not count, because there may always be one
             return False
-        if self._paused is None and compactor.is_pending:
-            self._paused = PausedCompaction(member.state, member.clock())
-        if self._paused is None or (self._followers and compactor.pauses):
-            return False
-        return self._paused.is_urgent(member.clock())
+        if self._paused is None and member.state.store.compactor.is_pending:
+            self._paused = PausedCompaction(member)
+        return self._paused is not None and self._paused.goes_first(is_for_followers=bool(self._followers))
 
     def _may_open_another(self) -> bool:
         """Return whether one more snapshot for clients may be opened. If necessary, abort idle ones."""
@@ -186,12 +183,12 @@ class SnapshotSender:
             if self._preparation is not None:
                 self._end(self._preparation, Stopped())
             return
+        now = member.clock()
         self._begin_next()
-        if self._paused is not None and self._paused.is_finished:
+        if self._paused is not None and self._paused.is_over(now):
             self._paused = None
         if self._still_open() and member.state.store.compactor.is_pending:
-            now = member.clock()
-            self._paused = paused = self._paused or PausedCompaction(member.state, now)
+            self._paused = paused = self._paused or PausedCompaction(member)
             for snapshot in self._open:
                 reason = paused.reason_to_abort(snapshot, now)
                 if reason is not None:
