@@ -30,6 +30,7 @@ CHUNK: Final = 480
 DIGEST_BYTES: Final = 16
 MARK: Final = b"\x00"
 _AFTER_MARK: Final = b"\x00\x00"
+_CONTAINER_ROWS_MAX: Final = 256
 
 Row = tuple[bytes, bytes]
 
@@ -180,16 +181,16 @@ def _enter(
 
 
 def _container_rows(txn: Any, tails: Any, container: bytes, low: bytes, high: bytes | None) -> Iterator[Row]:
-    # Read in pieces, because most containers have one key, and some have a hundred thousand.
-    position = container + low
+    # Read in growing pieces, because most containers have one key, and some have a hundred thousand.
+    position, size = container + low, 2
     while True:
         with txn.cursor(tails) as cursor:
-            rows: list[Row] = list(islice(cursor.iternext(), 256)) if cursor.set_range(position) else []
+            rows: list[Row] = list(islice(cursor.iternext(), size)) if cursor.set_range(position) else []
         for key, value in rows:
             chunk = key[DIGEST_BYTES:]
             if key[:DIGEST_BYTES] != container or (high is not None and chunk >= high):
                 return
             yield chunk, value
-        if len(rows) < 256:
+        if len(rows) < size:
             return
-        position = rows[-1][0] + b"\x00"
+        position, size = rows[-1][0] + b"\x00", min(4 * size, _CONTAINER_ROWS_MAX)

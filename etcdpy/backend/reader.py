@@ -22,6 +22,8 @@ PIECE_ROWS_MIN: Final = 64
 PIECE_ROWS_MAX: Final = 4096
 # A scan of values reads its last piece twice, so its pieces are smaller.
 VALUES_MAX: Final = 128
+# Long keys are put together from their chunks, which takes about 5 ms for so many bytes.
+PIECE_KEY_BYTES_MAX: Final = 512 << 10
 
 # Appended to a key, it makes the next possible key.
 AFTER: Final = b"\x00"
@@ -96,9 +98,11 @@ class Reader:
                 if high is not None and rows and rows[-1][0] >= high:
                     del rows[bisect_left(rows, high, key=_row_key) :]
                     more = False
-                if self.has_long_keys:
-                    rows = list(expand(self._txn, bucket, self._tails, rows, start, end))
-                if rows:
+                if self.has_long_keys:  # one row may stand for any number of keys
+                    expanded = expand(self._txn, bucket, self._tails, rows, start, end)
+                    while rows := _take(expanded, size):
+                        yield rows
+                elif rows:
                     yield rows
                 size = min(size * 4, PIECE_ROWS_MAX)
 
@@ -187,6 +191,18 @@ class Reader:
             stat = self._txn.stat(db)
             total += stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
         return total
+
+
+def _take(rows: Iterator[Row], rows_max: int) -> list[Row]:
+    """Return the next rows: `rows_max`, or fewer if their keys are very long."""
+    taken: list[Row] = []
+    key_bytes = 0
+    for row in rows:
+        taken.append(row)
+        key_bytes += len(row[0])
+        if len(taken) == rows_max or key_bytes >= PIECE_KEY_BYTES_MAX:
+            break
+    return taken
 
 
 def _read_closed(*_arguments: object) -> None:

@@ -286,6 +286,22 @@ def test_ten_thousand_keys_can_share_a_long_prefix(tmp_path: Path) -> None:
     backend.close()
 
 
+@pytest.mark.parametrize(("prefix_bytes", "count", "rows_max"), [(600, 1000, 50), (100_000, 20, 6)])
+def test_a_page_of_keys_with_one_long_prefix_is_bounded(tmp_path, prefix_bytes, count, rows_max):
+    backend = Backend.open(tmp_path / "db", map_bytes=MAP_BYTES, sync=False)
+    keys = [b"k" * prefix_bytes + number.to_bytes(2, "big") for number in range(count)]
+    for key in keys:
+        backend.put(Bucket.INDEX, key, b"")
+    backend.flush_sync()
+    found, position = [], b""
+    while position is not None:
+        rows, position = backend.page(Bucket.INDEX, position, None, 50)
+        assert len(rows) <= rows_max
+        found += [key for key, _ in rows]
+    assert found == keys
+    backend.close()
+
+
 def test_a_batch_that_took_long_is_followed_by_a_longer_pause(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
