@@ -325,6 +325,8 @@ class Backend:
         """Continue with the other open batch."""
         hidden = self._hidden
         assert hidden is not None, "no writes are staged"
+        for overlay in self._open.overlays:  # otherwise the first scan would sort all keys in one step
+            overlay.sort_new_keys()
         self._hidden, self._open = self._open, hidden
         self._open_values = hidden.values
 

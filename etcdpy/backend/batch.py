@@ -2,22 +2,19 @@
 
 For each bucket, a batch has a dict from key to value, with `None` for a deleted key. Puts and gets only use
 the dict. The first scan after new keys sorts these; they are the last ones of the dict, which keeps the order
-of insertion. There are two sorted lists. New keys are appended to the long one if they are greater than all
-of its keys, as in the KEY bucket. Otherwise they are inserted into a short list, which is merged into the
-long one when it has become long.
+of insertion. The sorted keys are kept in blocks, so that a new key costs the same in a batch of any size.
 """
 
-from bisect import bisect_left, insort
+from bisect import bisect_left, bisect_right, insort
 from itertools import islice
 from time import sleep
 from typing import Final
 
 from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
 
-# Up to this many new keys, inserting one by one is faster than sorting the list again.
+# Up to this many new keys of a block, inserting one by one is faster than sorting it again.
 INSERT_KEYS_MAX: Final = 32
-# Maximum length of the short list.
-RECENT_KEYS_MAX: Final = 2048
+BLOCK_KEYS_MAX: Final = 2048
 # Freeing so many changes takes about a millisecond.
 DISCARD_KEYS: Final = 8192
 
@@ -25,54 +22,66 @@ DISCARD_KEYS: Final = 8192
 class Overlay:
     """Changes of one bucket."""
 
-    __slots__ = ("_ordered", "_recent", "values")
+    __slots__ = ("_blocks", "_sorted", "_starts", "values")
 
     def __init__(self) -> None:
         self.values: dict[bytes, bytes | None] = {}
-        self._ordered: list[bytes] = []
-        self._recent: list[bytes] = []
+        self._blocks: list[list[bytes]] = [[]]
+        self._starts: list[bytes] = []  # the first key of each block but the first
+        self._sorted = 0
 
     def keys(self, start: bytes = b"", end: bytes | None = None, limit: int = 0) -> list[bytes]:
         """Return the first `limit` (0: all) changed keys in [start, end) in order, including deleted ones."""
         if not self.values:
             return []
-        if len(self.values) > len(self._ordered) + len(self._recent):
-            self._sort_new_keys()
-        ordered = _between(self._ordered, start, end, limit)
-        recent = _between(self._recent, start, end, limit) if self._recent else self._recent
-        if not recent:
-            return ordered
-        # Sorting two sorted lists only merges them.
-        return sorted(ordered + recent)[: limit or None] if ordered else recent
+        self.sort_new_keys()
+        starts = self._starts
+        number = bisect_right(starts, start) if starts else 0
+        found = _between(self._blocks[number], start, end, limit)
+        while number < len(starts) and (end is None or starts[number] < end) and not 0 < limit <= len(found):
+            number += 1
+            found += _between(self._blocks[number], b"", end, limit - len(found) if limit else 0)
+        return found
+
+    def sort_new_keys(self) -> None:
+        """Sort the keys that are new since the last call."""
+        missing = len(self.values) - self._sorted
+        if not missing:
+            return
+        fresh = list(islice(reversed(self.values), missing))
+        fresh.sort()
+        self._sorted += missing
+        starts, low = self._starts, 0
+        while low < missing:
+            number = bisect_right(starts, fresh[low])
+            high = bisect_left(fresh, starts[number], low) if number < len(starts) else missing
+            self._insert(number, fresh[low:high])
+            low = high
 
     def discard(self) -> None:
         """Free the changes in parts, between which other threads can run."""
         values = self.values
-        while values or self._ordered:
+        while values or self._blocks:
             for _ in range(min(len(values), DISCARD_KEYS)):
                 values.popitem()
-            del self._ordered[-DISCARD_KEYS:]
+            del self._blocks[-DISCARD_KEYS // BLOCK_KEYS_MAX :]
             sleep(0)
 
-    def _sort_new_keys(self) -> None:
-        """Sort the keys that are new since the last scan."""
-        ordered, recent = self._ordered, self._recent
-        missing = len(self.values) - len(ordered) - len(recent)
-        fresh = list(islice(reversed(self.values), missing))
-        fresh.sort()
-        if not ordered or fresh[0] > ordered[-1]:
-            ordered.extend(fresh)
-        elif missing <= INSERT_KEYS_MAX:
-            for key in fresh:
-                insort(recent, key)
+    def _insert(self, number: int, keys: list[bytes]) -> None:
+        """Add sorted keys to a block, and split it if it becomes too long."""
+        block = self._blocks[number]
+        if not block or keys[0] > block[-1]:
+            block += keys
+        elif len(keys) <= INSERT_KEYS_MAX:
+            for key in keys:
+                insort(block, key)
         else:
-            recent.extend(fresh)
-            recent.sort()
-        if len(recent) > RECENT_KEYS_MAX:
-            ordered.extend(recent)
-            ordered.sort()
-            recent.clear()
-        assert len(ordered) + len(recent) == len(self.values), (len(ordered), len(recent), len(self.values))
+            block += keys
+            block.sort()
+        if len(block) > BLOCK_KEYS_MAX:
+            size = BLOCK_KEYS_MAX // 2
+            self._blocks[number : number + 1] = [block[at : at + size] for at in range(0, len(block), size)]
+            self._starts[number:number] = block[size::size]
 
 
 def _between(keys: list[bytes], start: bytes, end: bytes | None, limit: int) -> list[bytes]:
