@@ -21,6 +21,7 @@ from struct import Struct
 from typing import TYPE_CHECKING, Final, Protocol
 
 from google.protobuf.message import DecodeError
+from mypy_extensions import mypyc_attr
 
 from etcdpy.backend import Bucket
 from etcdpy.lease.deadlines import Deadlines
@@ -81,6 +82,7 @@ class Timing:
         self.stalls = Stalls()
 
 
+@mypyc_attr(acyclic=True)  # the garbage collector would visit all leases in one step
 class Lease:
     """One lease. Only the lessor changes it.
 
@@ -89,6 +91,7 @@ class Lease:
         ends_at: the deadline without the extension for stalls, if `timed_in` is the present promotion.
         stall_mark: the sum of the stalls when `ends_at` was set.
         expired_in: the promotion in which the lease has expired.
+        keys: the attached keys. A dict is smaller than a set, and the garbage collector leaves it out.
     """
 
     __slots__ = (
@@ -111,7 +114,7 @@ class Lease:
         self.ends_at = NEVER
         self.stall_mark = 0.0
         self.timed_in = self.expired_in = -1
-        self.keys: set[bytes] = set()
+        self.keys: dict[bytes, None] = {}
 
     @property
     def expires_at(self) -> float:
@@ -294,7 +297,7 @@ class Lessor:
         previous = self.lease_by_key.get(key, NO_LEASE)
         if previous != NO_LEASE:
             self.detach(previous, key)
-        lease.keys.add(key)
+        lease.keys[key] = None
         self.lease_by_key[key] = lease_id
 
     def detach(self, lease_id: int, key: bytes) -> None:
@@ -302,7 +305,7 @@ class Lessor:
         if self.lease_by_key.get(key) != lease_id:
             return
         del self.lease_by_key[key]
-        self._leases[lease_id].keys.remove(key)
+        del self._leases[lease_id].keys[key]
 
     def checkpoint(self, lease_id: int, remaining: int, *, persist: bool = True) -> None:
         """Set the remaining TTL for the next leader; 0 clears it. A missing lease is ignored."""

@@ -175,7 +175,8 @@ class LessorMachine(RuleBasedStateMachine):
         assert len(listed) == len(self.lessor) == len(self.model)
         for lease in listed:
             model = self.model[lease.id]
-            assert (lease.ttl, lease.remaining_ttl, lease.keys) == (model.ttl, model.remaining, model.keys)
+            assert (lease.ttl, lease.remaining_ttl) == (model.ttl, model.remaining)
+            assert lease.keys.keys() == model.keys
             assert lease.expires_at == model.expires_at
         for key in (b"a", b"b", b"c"):
             owners = [lease_id for lease_id, lease in self.model.items() if key in lease.keys]
