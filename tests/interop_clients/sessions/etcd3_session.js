@@ -105,6 +105,7 @@ async function main() {
     console.log(`done: ${step.name}`);
   }
   client.close();
+  process.exit(0); // the library's timers for revoked leases would keep the process for their TTL
 }
 
 main().catch((error) => {
