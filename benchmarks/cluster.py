@@ -34,7 +34,11 @@ CASES = (
     ("Put, 1,000 callers", "put", 12_000, 1_000, 50),
     ("Range one key, linearizable, 100 callers", "get", 10_000, 100, 10),
     ("Range one key, linearizable, 1,000 callers", "get", 12_000, 1_000, 50),
+    ("Lease keep-alive, 100 callers", "keepalive", 15_000, 100, 10),
+    ("Put at a follower, 100 callers", "put", 8_000, 100, 10),
+    ("Lease keep-alive at a follower, 100 callers", "keepalive", 15_000, 100, 10),
 )
+AT_FOLLOWER = " at a follower"
 
 Sample = dict[str, float | None]
 
@@ -56,13 +60,17 @@ class SecureCluster(MixedCluster):
         ]
 
 
-def measure(cluster: MixedCluster, operation: str, count: int, callers: int, connections: int) -> Sample:
+def measure(
+    cluster: MixedCluster, operation: str, count: int, callers: int, connections: int, *, at_follower: bool
+) -> Sample:
     """Run one case once on a cluster."""
     pids = [member.process.pid for member in cluster.members if member.process is not None]
     assert len(pids) == MEMBERS, "a member is not running"
+    leader = cluster.leader()
+    member = next(one for one in cluster.members if one is not leader) if at_follower else leader
     before = sum(map(cpu_seconds, pids))
     load = run_loadgen(
-        (TLS if isinstance(cluster, SecureCluster) else "") + cluster.leader().endpoint,
+        (TLS if isinstance(cluster, SecureCluster) else "") + member.endpoint,
         operation,
         count=count,
         callers=callers,
@@ -91,9 +99,10 @@ def compare(
         clusters = ((kinds[0].name, reference), (kinds[1].name, candidate))
         for name, operation, count, callers, connections in CASES:
             samples: dict[str, list[Sample]] = {kind: [] for kind, _ in clusters}
+            calls, at_follower = max(1, int(count * scale)), AT_FOLLOWER in name
             for number in range(rounds):
                 for kind, cluster in clusters if number % 2 == 0 else clusters[::-1]:
-                    sample = measure(cluster, operation, max(1, int(count * scale)), callers, connections)
+                    sample = measure(cluster, operation, calls, callers, connections, at_follower=at_follower)
                     samples[kind].append(sample)
                     print(f"{name} [{number + 1}] {kind}: {sample}", file=sys.stderr, flush=True)
             results.append({"name": name, "samples": samples})
