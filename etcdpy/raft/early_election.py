@@ -80,7 +80,7 @@ def take_turn(core: Core) -> bool:
 
 
 def overrides_lease(core: Core, request: Message) -> bool:
-    """Return whether a vote request is handled although the leader was heard within the election timeout."""
+    """Return whether a vote request is handled before the election timeout, because the leader is gone."""
     return request.context == CAMPAIGN_EARLY and core.early.is_leader_gone
 
 
