@@ -176,6 +176,7 @@ class Lessor:
         self._inherited = 0  # so many of the first ones in `_unqueued` are from before the promotion
         self._deadlines = Deadlines()
         self._checkpoints = Deadlines()
+        self._checkpointing: set[int] = set()
         self._revoke_waiters: dict[int, list[Callable[[], None]]] = {}
         self._role_waiters: list[Callable[[], None]] = []
         self.is_loading = False
@@ -341,6 +342,7 @@ class Lessor:
         self._timing.promotion = 0
         # Freeing the queues would take long. After a promotion, each lease replaces its entries.
         self._unqueued = []
+        self._checkpointing.clear()
         for lease_id in list(self._revoke_waiters):
             self._call_waiters(lease_id)
         self._call_role_waiters()
@@ -352,14 +354,13 @@ class Lessor:
     def renew(self, lease_id: int, now: float) -> int:
         """Restart the TTL of a lease and return the TTL in seconds.
 
-        If `lookup(id).remaining_ttl` is not 0, the caller first has to propose a checkpoint of 0. Otherwise
-        the next leader would use the old checkpoint and revoke the lease too early.
+        If `has_checkpoint`, the caller has to commit a checkpoint of 0 before it confirms the renewal.
+        Otherwise the next leader would use the old checkpoint and revoke the lease too early.
         """
         self._check_primary()
         lease = self._get(lease_id)
         if lease.has_expired:
             raise LeaseExpired(f"lease {lease_id:x} expired {now - lease.expires_at:.3f} s ago")
-        lease.remaining_ttl = 0
         self._start_ttl(lease, now)
         self.metrics.renewed += 1
         return lease.ttl
@@ -426,8 +427,17 @@ class Lessor:
             remaining = math.ceil(lease.expires_at - now)
             if 0 < remaining < lease.ttl:
                 due.append((lease_id, remaining))
+                self._checkpointing.add(lease_id)
             self._schedule_checkpoint(lease, now)
         return due
+
+    def checkpoints_applied(self) -> None:
+        """Note that no checkpoint that `checkpoints_due` has returned is still on its way."""
+        self._checkpointing.clear()
+
+    def has_checkpoint(self, lease: Lease) -> bool:
+        """Return whether the next leader may give the lease less than its TTL."""
+        return lease.remaining_ttl != 0 or lease.id in self._checkpointing
 
     def when_revoked(self, lease_id: int, done: Callable[[], None]) -> None:
         """Call `done` when the lease is revoked or the lessor demoted, or now if either has happened."""

@@ -29,7 +29,7 @@ class EarlyElection:
     Attributes:
         is_leader_gone: the caller's report about the present leader.
         is_polling: whether this member counts the responses to its early pre-vote.
-        is_candidate: whether this member has campaigned early for the present term.
+        is_candidate: whether this member has campaigned for the present term early, or for a transfer.
         guard_ticks: ticks until the election timeout that an early election cuts short would have passed.
         postponed_transfer: a request for a transfer that waits for `guard_ticks`.
     """

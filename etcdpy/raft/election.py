@@ -61,6 +61,7 @@ def start(core: Core, kind: Campaign) -> None:
         _request_votes(core, MessageType.VOTE, core.term, CAMPAIGN_EARLY)
     else:
         core.become_candidate()
+        core.early.is_candidate = kind is Campaign.TRANSFER
         _request_votes(
             core, MessageType.VOTE, core.term, CAMPAIGN_TRANSFER if kind is Campaign.TRANSFER else b""
         )

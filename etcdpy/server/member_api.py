@@ -180,7 +180,7 @@ class MemberApi:
             return None
         lessor = member.state.lessor
         lease = lessor.lookup(lease_id)
-        if lease is None or lease.remaining_ttl:
+        if lease is None or lessor.has_checkpoint(lease):
             return None
         try:
             return lessor.renew(lease_id, member.clock())
@@ -206,13 +206,8 @@ class MemberApi:
         if lease is None:
             # Its grant may be among the entries that are committed and not applied.
             return NOT_FOUND if member.applied_index >= member.node.commit else MUST_WAIT
-        if lease.has_expired:
+        if lease.has_expired or lessor.has_checkpoint(lease):
             return MUST_WAIT
-        if lease.remaining_ttl:
-            # The next leader would start with the remaining time of the last checkpoint, which is too short
-            # now.
-            reset = pb.LeaseCheckpoint(ID=lease_id, remaining_TTL=0)
-            member.propose_as_leader("lease_checkpoint", pb.LeaseCheckpointRequest(checkpoints=[reset]))
         return lessor.renew(lease_id, member.clock())
 
     def at_leader(self, here: Callable[[], None], otherwise: Callable[[], None], done: Done) -> None:
@@ -244,10 +239,12 @@ class MemberApi:
     ) -> None:
         member = self._member
         lessor = member.state.lessor
-        ttl = self.renew_lease_now(lease_id)
+        ttl, lease = self.renew_lease_now(lease_id), lessor.lookup(lease_id)
         if ttl > 0:
             done(Result(pb.LeaseKeepAliveResponse(ID=lease_id, TTL=ttl)))
-        elif lessor.lookup(lease_id) is not None:
+        elif lease is not None and not lease.has_expired:
+            self._renew_checkpointed(lease_id, done, otherwise)
+        elif lease is not None:
             # If another member is elected before the revocation, it fails and the lease continues there.
             lessor.when_revoked(lease_id, lambda: self.renew_lease_here(lease_id, done, otherwise))
         elif ttl == NOT_FOUND or is_caught_up:
@@ -263,6 +260,22 @@ class MemberApi:
                     done(Result(error=error))
 
             member.when_caught_up(caught_up)
+
+    def _renew_checkpointed(self, lease_id: int, done: Done, otherwise: Callable[[], None]) -> None:
+        """Renew a lease, and confirm that when its checkpoint is cleared, which a new leader would use."""
+        member = self._member
+        ttl = member.state.lessor.renew(lease_id, member.clock())
+
+        def cleared(result: Result) -> None:
+            if result.error is None:
+                done(Result(pb.LeaseKeepAliveResponse(ID=lease_id, TTL=ttl)))
+            elif member.is_leader or member.is_stopped:
+                done(result)
+            else:
+                otherwise()
+
+        reset = pb.LeaseCheckpointRequest(checkpoints=[pb.LeaseCheckpoint(ID=lease_id, remaining_TTL=0)])
+        member.propose_as_leader("lease_checkpoint", reset, cleared)
 
     def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
         """Look up the remaining time of a lease at the leader."""

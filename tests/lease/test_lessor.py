@@ -229,7 +229,7 @@ def test_checkpoints_of_long_leases(primary: Lessor) -> None:
     primary.renew(1, 700.0)
     lease = primary.lookup(1)
     assert lease is not None
-    assert lease.remaining_ttl == 0
+    assert primary.has_checkpoint(lease)  # until an entry clears it
     assert primary.checkpoints_due(900.5) == [(1, 800)]
 
 

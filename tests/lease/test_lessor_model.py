@@ -109,7 +109,7 @@ class LessorMachine(RuleBasedStateMachine):
             assert lease is not None
             assert not lease.has_expired
             assert ttl == lease.ttl
-            lease.expires_at, lease.remaining = self.now + ttl, 0
+            lease.expires_at = self.now + ttl
 
     @rule(lease_id=ids, remaining=st.integers(0, 30))
     def checkpoint(self, lease_id: int, remaining: int) -> None:
@@ -155,9 +155,6 @@ class LessorMachine(RuleBasedStateMachine):
 
     @rule()
     def restart(self) -> None:
-        # A renewal clears the checkpoint in memory. On disk it remains until a log entry clears it.
-        for lease_id, lease in self.model.items():
-            self.lessor.checkpoint(lease_id, lease.remaining)
         self.lessor = Lessor(self.backend, TTL_MIN_S, retry_s=RETRY_S)
         self.stop_time()
         self.lessor.load((lease_id, key) for lease_id, lease in self.model.items() for key in lease.keys)

@@ -43,6 +43,15 @@ def test_the_first_follower_is_elected_after_two_heartbeats_and_extends_leases_f
     assert left_s == pytest.approx(60 + 2 * ELECTION_S, abs=2 * TICK_S)
 
 
+def test_the_winner_of_a_transfer_extends_leases_for_as_long():
+    cluster, leader, first, _ = start()  # the former leader may be cut off before it learns of the winner
+    leader.member.transfer_leadership(first.member.member_id, lambda error: None)
+    lessor = first.member.state.lessor
+    cluster.run_until(lambda: lessor.is_primary)
+    left_s = lessor.lookup(LEASE).expires_at - cluster.clock.now
+    assert left_s == pytest.approx(60 + 2 * ELECTION_S, abs=2 * TICK_S)
+
+
 def test_the_second_follower_is_elected_if_its_log_is_longer():
     cluster, leader, first, second = start()
     cut(leader, first, is_refusing=False)

@@ -52,6 +52,25 @@ def test_expiry_does_not_wait_for_a_long_heartbeat_interval():
     assert lessor.lookup(LEASE) is None
 
 
+@pytest.mark.parametrize("is_applied", [True, False])
+def test_a_renewal_is_confirmed_only_when_no_checkpoint_can_undo_it(is_applied):
+    cluster = ThreeMembers()
+    leader = cluster.elect()
+    cluster.propose(leader, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=60))
+    cluster.run_for(TICK_S)
+    lessor, results = leader.member.state.lessor, []
+    ((_, remaining),) = lessor.checkpoints_due(cluster.clock.now + 30)
+    checkpoint = pb.LeaseCheckpoint(ID=LEASE, remaining_TTL=remaining)
+    leader.member.propose_as_leader("lease_checkpoint", pb.LeaseCheckpointRequest(checkpoints=[checkpoint]))
+    if is_applied:
+        cluster.run_until(lambda: lessor.lookup(LEASE).remaining_ttl == remaining)
+    assert leader.api.maybe_renew_lease(LEASE) is None
+    leader.api.renew_lease(LEASE, results.append)
+    assert results == []
+    cluster.run_until(lambda: bool(results))
+    assert (results[0].response.TTL, lessor.lookup(LEASE).next_ttl) == (60, 60)
+
+
 def stepping(member):
     """Give a member a scheduler with steps of ten rows, and return its pending callbacks."""
     pending = []

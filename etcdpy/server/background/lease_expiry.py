@@ -109,6 +109,7 @@ class LeaseExpiry:
     def _checkpointed(self, result: Result) -> None:
         self._is_checkpointing = False
         if result.error is None:
+            self._member.state.lessor.checkpoints_applied()
             self._job.wake()
 
     def _revoke(self, lease_id: int) -> None:

@@ -193,7 +193,6 @@ class Simulator:
         self._pause_s = 0.3
         self._election_ms = 10 * HEARTBEAT_MS
         self._pre_vote = True
-        self._gates = ""  # a checkpoint that is committed after a later renewal shortens the lease
 
     def _speed(self) -> DiskSpeed:
         rng = self.rng
