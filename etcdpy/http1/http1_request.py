@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from functools import lru_cache
 from http import HTTPStatus
@@ -10,7 +11,6 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.http1.messages import Body, Request
 
 if TYPE_CHECKING:
-    import asyncio
     from collections.abc import Mapping
 
     from etcdpy.http1.connection import ServerConnection
@@ -109,6 +109,17 @@ class Http1Request(Request):
             self._connection.write(b"".join(pieces))
         else:
             self._connection.write(b"".join([b"%x\r\n%b\r\n" % (len(one), one) for one in pieces if one]))
+
+    async def write_in_parts(self, parts: list[bytes]) -> None:
+        """Send the parts as one chunk."""
+        if not self._has_body:
+            return
+        if not self.is_http10:
+            parts = [b"%x\r\n" % sum(map(len, parts)), *parts, b"\r\n"]
+        for part in parts:
+            self._connection.write(part)
+            await asyncio.sleep(0)
+        await self.drain()
 
     def end(self) -> None:
         """End a response that was sent in pieces."""

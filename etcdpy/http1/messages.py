@@ -256,6 +256,13 @@ class Request(ABC):
         self.send(*pieces)
         await self.drain()
 
+    async def write_in_parts(self, parts: list[bytes]) -> None:
+        """As `write` for one large piece. Other connections are served between its parts."""
+        for part in parts:
+            self.send(part)  # the limits for unread responses only count what the connection has got
+            await asyncio.sleep(0)
+        await self.drain()
+
     @abstractmethod
     def _send_head(self, status: int, headers: Mapping[str, str], body: bytes | None) -> None:
         """Send the head and the body. `body` is None if it follows in pieces."""

@@ -98,16 +98,20 @@ class WebSocket:
                 self._request.write_raw(self._protocol.send(Ping()))
         return None
 
-    async def send(self, text: str) -> None:
-        """Send a text message, and wait while the client is slow.
+    async def send(self, *parts: str) -> None:
+        """Send a text message with a frame for each part, and wait while the client is slow.
 
         Raises:
             ConnectionError: the WebSocket is closed.
         """
-        try:
-            self._request.write_raw(self._protocol.send(TextMessage(text)))
-        except LocalProtocolError as error:
-            raise ConnectionResetError("the WebSocket is closed") from error
+        for number, part in enumerate(parts, 1):
+            if number > 1:
+                await asyncio.sleep(0)
+            frame = TextMessage(part, message_finished=number == len(parts))
+            try:
+                self._request.write_raw(self._protocol.send(frame))
+            except LocalProtocolError as error:
+                raise ConnectionResetError("the WebSocket is closed") from error
         await self._request.drain()
 
     def _send_close(self, code: int) -> None:

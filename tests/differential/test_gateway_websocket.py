@@ -73,6 +73,14 @@ def test_watches(either_server: Server, key: str) -> None:
     assert {"result": {"events": [{"kv": kv}]}} in both
 
 
+def test_large_event_is_one_message(either_server, key):  # `key` has to be revision 2
+    with Client(either_server.endpoint) as client:
+        revision = min(client.put(b"big", bytes(900_000)).header.revision for _ in range(3))
+    create = f'{{"create_request":{{"key":"Ymln","start_revision":"{revision}"}}}}'
+    _, found = exchange(either_server, "/v3/watch", [create], 2)
+    assert [event["kv"]["value"] for event in found["result"]["events"]] == ["A" * 1_200_000] * 3
+
+
 def test_request_in_several_messages(either_server: Server, key: str) -> None:
     pieces = ['{"create_request":', f'{{"key":"{key}"', "}}"]
     assert exchange(either_server, "/v3/watch", pieces, 1) == [{"result": {"created": True}}]

@@ -323,6 +323,23 @@ async def test_each_message_of_a_stream_is_a_chunk(tmp_path: Path) -> None:
 
 
 @on_both_loops
+async def test_message_that_is_encoded_in_slices_is_a_chunk(tmp_path, monkeypatch):
+    monkeypatch.setattr("etcdpy.rpc.http.gateway.SLICE_S", 0.0)
+    member = port_member()
+    async with client_port(tmp_path, member=member) as listeners:
+        peer = await HttpPeer.connect(listeners.urls[0])
+        peer.send_request("/v3/watch", None)
+        peer.send_chunk(f'{{"create_request":{{"key":"{KEY}"}}}}')
+        await peer.head()
+        await peer.receive_chunk()
+        for value in (bytes(100_000), b"small"):
+            member.write(b"key", value)
+            (event,) = json.loads(await peer.receive_chunk())["result"]["events"]
+            assert event["kv"]["value"] == b64(value)
+        peer.close()
+
+
+@on_both_loops
 async def test_message_with_too_many_values_is_rejected(tmp_path: Path) -> None:
     async with client_port(tmp_path) as listeners:
         peer = await HttpPeer.connect(listeners.urls[0])

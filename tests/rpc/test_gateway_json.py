@@ -80,11 +80,15 @@ def test_large_messages_are_encoded_in_steps() -> None:
     large_value = pb.RangeResponse(kvs=[KeyValue(value=bytes(2 * STEP_BYTES), lease=1), KeyValue(version=1)])
     operations = [pb.ResponseOp(response_range=one) for one in (found, pb.RangeResponse(), large_value)]
     txn = pb.TxnResponse(succeeded=True, responses=operations)
-    for message in (found, large_value, txn, pb.RangeResponse()):
-        steps = list(encode_in_steps(message))
-        assert "".join(steps) == encode(message)
+    lease_keys = pb.LeaseTimeToLiveResponse(ID=1, keys=[bytes(100)] * 1000)
+    messages = (found, large_value, txn, lease_keys, pb.RangeResponse())
+    # A second header, and `more` with its default.
+    unusual = found.SerializeToString() + b"\x0a\x02\x08\x01\x18\x00"
+    for kind, data in [*((type(one), one.SerializeToString()) for one in messages), (type(found), unusual)]:
+        steps = list(encode_in_steps(kind, data, 0, len(data)))
+        assert "".join(steps) == encode(kind.FromString(data))
         assert max(map(len, steps)) < 4 * STEP_BYTES
-    assert len(list(encode_in_steps(txn))) > 1000
+        assert len(steps) > len(data) // STEP_BYTES
 
 
 def test_fields_are_declared_in_the_order_of_their_numbers() -> None:

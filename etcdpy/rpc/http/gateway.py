@@ -187,18 +187,14 @@ class Gateway:
             raise message_too_large(len(data), self._receive_bytes_max)
         return data
 
-    async def encode_response(self, route: Route, message: bytes) -> str:
-        """Convert a response from protobuf bytes to JSON."""
-        return "".join(await self._encode_slices(route, message))
-
-    async def _encode_slices(self, route: Route, message: bytes) -> list[str]:
-        """Encode a response in slices. The event loop serves other connections between them."""
+    async def encode_response(self, route: Route, message: bytes) -> list[str]:
+        """Convert a response from protobuf bytes to slices of JSON. Other connections are served between."""
         if len(message) <= STEP_BYTES:
             return [encode(route.response_type.FromString(message))]
         async with self._large_response_lock:
             slices, steps = [], []
             until = perf_counter() + SLICE_S
-            for step in encode_in_steps(route.response_type.FromString(message)):
+            for step in encode_in_steps(route.response_type, message, 0, len(message)):
                 steps.append(step)
                 if perf_counter() >= until:
                     slices.append("".join(steps))
@@ -217,7 +213,7 @@ class Gateway:
         status = call.status
         if status.code is not Code.OK:
             return rpc_error_response(status)
-        slices = await self._encode_slices(route, call.take_messages()[0])
+        slices = await self.encode_response(route, call.take_messages()[0])
         if len(slices) == 1:
             return Response(200, slices[0], JSON, _FROM_GRPC)
         await request.start_response({"Content-Type": JSON, **_FROM_GRPC})
@@ -245,8 +241,7 @@ class Gateway:
             if messages:
                 if not request.status:
                     await request.start_response({"Content-Type": JSON, **_FROM_GRPC})
-                lines = [f'{{"result":{await self.encode_response(route, one)}}}\n' for one in messages]
-                await request.write(*[line.encode() for line in lines])
+                await self._write_results(request, route, messages)
                 call.mark_written(messages)
             elif call.closed:
                 break
@@ -259,6 +254,25 @@ class Gateway:
         if last:
             await request.write(last)
         return None
+
+    async def _write_results(self, request: Request, route: Route, messages: list[bytes]) -> None:
+        """Write a line for each message of a stream. Short lines share one write."""
+        lines: list[bytes] = []
+        for message in messages:
+            slices = await self.encode_response(route, message)
+            if len(slices) == 1:
+                lines.append(f'{{"result":{slices[0]}}}\n'.encode())
+                continue
+            if lines:
+                request.send(*lines)
+                lines = []
+            parts = [b'{"result":']
+            for piece in slices:
+                parts.append(piece.encode())
+                await asyncio.sleep(0)
+            await request.write_in_parts([*parts, b"}\n"])
+        if lines:
+            await request.write(*lines)
 
     async def _read_stream(self, request: Request, route: Route, call: GatewayCall) -> None:
         """Pass the client's messages to the service.

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any
 from google.protobuf.descriptor import FieldDescriptor
 
 from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.wire.field_runs import FieldRun, field_runs
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -60,29 +61,39 @@ def encode(message: Message) -> str:
     return _write(_mapping(message.DESCRIPTOR), message)
 
 
-def encode_in_steps(message: Message) -> Iterator[str]:
-    """Yield a large message as JSON in pieces, so that the caller can do other work between them."""
-    if message.ByteSize() <= STEP_BYTES:
-        yield encode(message)
+def encode_in_steps(kind: type[Message], data: bytes, start: int, end: int) -> Iterator[str]:
+    """Yield a serialized message as JSON in pieces, so that the caller can do other work between them."""
+    if end - start <= STEP_BYTES:
+        yield encode(kind.FromString(data[start:end]))
         return
+    runs: dict[int, list[FieldRun]] = {}
+    for run in field_runs(data, start, end, STEP_BYTES):
+        runs.setdefault(run.number, []).append(run)
+        yield ""
     before = "{"
-    for name, prefix, write, is_repeated, has_presence in _mapping(message.DESCRIPTOR).fields:
-        if has_presence and not message.HasField(name):
+    for name, prefix, write, is_repeated, has_presence in _mapping(kind.DESCRIPTOR).fields:
+        field: Any = kind.DESCRIPTOR.fields_by_name[name]
+        found = runs.get(field.number)
+        if found is None:
             continue
-        value = getattr(message, name)
-        if not value and not has_presence:
-            continue
-        yield before + prefix + ("[" if is_repeated else "")
+        if not is_repeated and (write is not encode or found[0].count > 1 or len(found) > 1):
+            # A scalar may be zero, and a later occurrence of a field is merged into an earlier one.
+            value = getattr(kind.FromString(b"".join([data[run.start : run.end] for run in found])), name)
+            if not value and not has_presence:
+                continue
+            yield before + prefix + write(value)
+        else:
+            yield before + prefix + ("[" if is_repeated else "")
+            for place, run in enumerate(found):
+                if place:
+                    yield ","
+                if write is encode and run.count == 1:
+                    yield from encode_in_steps(field.message_type._concrete_class, data, run.content, run.end)
+                else:
+                    yield ",".join(map(write, getattr(kind.FromString(data[run.start : run.end]), name)))
+            if is_repeated:
+                yield "]"
         before = ","
-        for number, one in enumerate(value if is_repeated else (value,)):
-            if number:
-                yield ","
-            if write is encode:
-                yield from encode_in_steps(one)
-            else:
-                yield write(one)
-        if is_repeated:
-            yield "]"
     yield "}" if before == "," else "{}"
 
 

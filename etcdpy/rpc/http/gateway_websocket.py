@@ -39,8 +39,8 @@ class Codec(Protocol):
     def decode_request(self, route: Route, text: bytes) -> bytes:
         """Convert a request from JSON to protobuf bytes. Raises RpcError."""
 
-    async def encode_response(self, route: Route, message: bytes) -> str:
-        """Convert a response from protobuf bytes to JSON."""
+    async def encode_response(self, route: Route, message: bytes) -> list[str]:
+        """Convert a response from protobuf bytes to slices of JSON."""
 
     def encode_error(self, status: RpcError) -> str:
         """Return an error as JSON."""
@@ -122,8 +122,11 @@ class WebSocketCall:
             while True:
                 messages = call.take_messages()
                 for message in messages:
-                    text = await self._codec.encode_response(self._route, message)
-                    await socket.send(text if is_unary else f'{{"result":{text}}}')
+                    slices = await self._codec.encode_response(self._route, message)
+                    if not is_unary:
+                        slices[0] = '{"result":' + slices[0]
+                        slices[-1] += "}"
+                    await socket.send(*slices)
                     self._has_sent = True
                 if messages:
                     call.mark_written(messages)
