@@ -21,7 +21,7 @@ from typing import Any, Final, Self
 
 import lmdb
 
-from etcdpy.backend.batch import Batch
+from etcdpy.backend.batch import MISSING, Batch
 from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
 from etcdpy.backend.committer import Committer, Done, Job, call_all, ignore, put_rows, write_batch
 from etcdpy.backend.defragment import Copy
@@ -52,9 +52,6 @@ KEEP_FREE_BYTES_MIN: Final = 1 << 18
 
 # File of a defragmentation in progress.
 COPY_SUFFIX: Final = ".tmp"
-
-# Default of look-ups. It is compared by identity, because None is a stored value.
-_MISSING: Final = bytes(bytearray(b"missing"))
 
 CallSoon = Callable[[Callable[[], None]], object]
 
@@ -203,10 +200,13 @@ class Backend:
     # ---- reads and writes
 
     def get(self, bucket: int, key: bytes) -> bytes | None:
-        value = self._open_values[bucket].get(key, _MISSING)
-        if value is _MISSING:
-            value = self._frozen_values[bucket].get(key, _MISSING)
-            if value is _MISSING:
+        value = self._open_values[bucket].get(key, MISSING)
+        if value is MISSING:
+            if self._has_shelves:
+                value = self._changed_value(bucket, key)
+            else:
+                value = self._frozen_values[bucket].get(key, MISSING)
+            if value is MISSING:
                 if 0 < len(key) <= CHUNK:
                     # Equals `Reader.get`, without the call: this is part of every request.
                     value = self._read(key, None, self._dbs[bucket])
@@ -216,8 +216,7 @@ class Backend:
 
     def get_many(self, bucket: int, keys: list[bytes]) -> list[bytes | None]:
         """Return the values of many keys. This is fastest if the bucket has no unflushed changes."""
-        open_values, frozen_values = self._open_values[bucket], self._frozen_values[bucket]
-        if not open_values and not frozen_values:
+        if not len(self._open.overlays[bucket]) and not len(self._frozen.overlays[bucket]):
             return self._reader.get_many(bucket, keys)
         return [self.get(bucket, key) for key in keys]
 
@@ -325,10 +324,9 @@ class Backend:
         """Continue with the other open batch."""
         hidden = self._hidden
         assert hidden is not None, "no writes are staged"
-        for overlay in self._open.overlays:  # otherwise the first scan would sort all keys in one step
-            overlay.sort_new_keys()
+        self._open.shelve()
         self._hidden, self._open = self._open, hidden
-        self._open_values = hidden.values
+        self._use_batches()
 
     def end_staging(self) -> None:
         """Keep only the staged batch, which must be the current one."""
@@ -346,12 +344,12 @@ class Backend:
     @property
     def pending_operations(self) -> int:
         """Number of operations that are not on disk yet."""
-        return sum(map(len, self._open_values)) + sum(map(len, self._frozen_values))
+        return self._open.operations + self._frozen.operations
 
     @property
     def open_operations(self) -> int:
         """Number of operations that wait for the next flush."""
-        return sum(map(len, self._open_values))
+        return self._open.operations
 
     @property
     def is_flushing(self) -> bool:
@@ -365,7 +363,7 @@ class Backend:
         """
         if self._flushing or self.failure is not None:
             return False
-        operations = sum(map(len, self._open_values))
+        operations = self._open.operations
         since = now - self._flushed_at
         if operations >= self.batch_operations_max and since >= self._pause_s:
             self._flushed_at = now
@@ -487,9 +485,8 @@ class Backend:
         """Make the open batch the frozen one, which is written next, and start a new one."""
         assert not self._flushing, "one batch is written at a time"
         self._frozen = self._open
-        self._frozen_values = self._frozen.values
         self._open = Batch()
-        self._open_values = self._open.values
+        self._use_batches()
         self._frozen.seal(self.consistent_index, self.consistent_term)
         self._flushing = True
         self._frozen_batches += 1
@@ -512,10 +509,10 @@ class Backend:
             return
         self._flushed_index = self._frozen.consistent_index or self._flushed_index
         self.flushed_batches = self._frozen_batches
-        if self._committer is not None and sum(map(len, self._frozen_values)) > OPERATIONS_MAX:
+        if self._committer is not None and self._frozen.operations > OPERATIONS_MAX:
             self._committer.submit(self._frozen.discard, ignore)
         self._frozen = Batch()
-        self._frozen_values = self._frozen.values
+        self._use_batches()
         self._reader.close()
         self._renew_reader()
 
@@ -667,9 +664,14 @@ class Backend:
         """Use this database from now on."""
         self._database = database
         self._dbs: list[Any] = database.buckets
+        self._use_batches()
+        self._renew_reader()
+
+    def _use_batches(self) -> None:
+        """Copy what `get` needs of the open and the frozen batch."""
         self._open_values = self._open.values
         self._frozen_values = self._frozen.values
-        self._renew_reader()
+        self._has_shelves = self._open.shelved + self._frozen.shelved > 0
 
     def _renew_reader(self) -> None:
         self._pages_in_use = None
@@ -696,16 +698,19 @@ class Backend:
             changed = sorted({*changed, *frozen})[: limit or None] if changed else frozen
         return changed
 
+    def _changed_value(self, bucket: int, key: bytes) -> bytes | None:
+        """Return the unflushed value of a key, None if it is deleted, or `MISSING`."""
+        value = self._open.overlays[bucket].get(key)
+        return self._frozen.overlays[bucket].get(key) if value is MISSING else value
+
     def _merged(self, bucket: int, rows: list[Row], changed: list[bytes]) -> list[Row]:
         """Return `rows` with the newer values of the changed keys, which are all in the range of `rows`."""
         if not changed:
             return rows
-        frozen, latest = self._frozen_values[bucket], self._open_values[bucket]
         merged: dict[bytes, bytes | None] = dict(rows)
         stored = len(merged)
         for key in changed:
-            value = latest.get(key, _MISSING)
-            merged[key] = frozen[key] if value is _MISSING else value
+            merged[key] = self._changed_value(bucket, key)
         if len(merged) == stored:
             return [(key, value) for key, value in merged.items() if value is not None]
         return [(key, value) for key in sorted(merged) if (value := merged[key]) is not None]

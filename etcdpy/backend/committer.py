@@ -45,13 +45,13 @@ def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics")
     try:
         with database.env.begin(write=True) as txn:
             for bucket in Bucket:
-                values = batch.values[bucket]
-                keys = iter(values)
-                while part := sort_keys(islice(keys, PART_KEYS)):
-                    if bucket is Bucket.KEY:
-                        _write_records(txn, database, values, part, tally)
-                    else:
-                        _write_keys(txn, bucket, database.buckets[bucket], database.tails, values, part)
+                for values in batch.overlays[bucket].parts():
+                    keys = iter(values)
+                    while part := sort_keys(islice(keys, PART_KEYS)):
+                        if bucket is Bucket.KEY:
+                            _write_records(txn, database, values, part, tally)
+                        else:
+                            _write_keys(txn, bucket, database.buckets[bucket], database.tails, values, part)
             tally.store(txn, database.buckets)
             written = perf_counter()
     except lmdb.Error as error:

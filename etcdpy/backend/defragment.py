@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
+from etcdpy.backend.batch import Changes
 from etcdpy.backend.buckets import Bucket
 from etcdpy.backend.committer import put_rows, sort_keys
 from etcdpy.backend.environment import Database, remove_file, replace_file
@@ -134,9 +135,11 @@ class Copy:
             return
         try:
             with self._source.env.begin() as source_txn, self._copy.env.begin(write=True) as txn:
-                for table, values in enumerate(self._changes(batch, source_txn)):
-                    if values:
-                        _write_rows(txn, self._copy.tables[table], values)
+                for bucket in Bucket:
+                    for part in batch.overlays[bucket].parts():
+                        for table, values in enumerate(self._changes(bucket, part, source_txn)):
+                            if values:
+                                _write_rows(txn, self._copy.tables[table], values)
             if self.is_placed:
                 self._store_tally()
         except lmdb.Error as error:
@@ -204,20 +207,19 @@ class Copy:
             except OSError as error:
                 raise BackendError(f"cannot replace {self._target} by its copy: {error}") from error
 
-    def _changes(self, batch: "Batch", source_txn: Any) -> list[dict[bytes, bytes | None]]:
-        """Return the changes of a batch for each table, as far as the rows are copied already."""
+    def _changes(self, bucket: Bucket, part: Changes, source_txn: Any) -> list[Changes]:
+        """Return the changes of a bucket for each table, as far as the rows are copied already."""
         tables = self._source.tables
-        changes: list[dict[bytes, bytes | None]] = [{} for _ in tables]
-        for bucket in Bucket:
-            for key, value in batch.values[bucket].items():
-                if len(key) <= CHUNK:
-                    if self._is_copied(bucket, key):
-                        changes[bucket][key] = value
-                    continue
-                for in_tails, row in rows_of(bucket, key):
-                    table = len(tables) - 1 if in_tails else bucket.value
-                    if self._is_copied(table, row):
-                        changes[table][row] = source_txn.get(row, None, tables[table])
+        changes: list[Changes] = [{} for _ in tables]
+        for key, value in part.items():
+            if len(key) <= CHUNK:
+                if self._is_copied(bucket, key):
+                    changes[bucket][key] = value
+                continue
+            for in_tails, row in rows_of(bucket, key):
+                table = len(tables) - 1 if in_tails else bucket.value
+                if self._is_copied(table, row):
+                    changes[table][row] = source_txn.get(row, None, tables[table])
         return changes
 
     def _is_copied(self, table: int, key: bytes) -> bool:

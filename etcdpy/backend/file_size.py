@@ -49,13 +49,14 @@ def estimate_growth(
     """
     page_bytes, added, copied = database.page_bytes, 0, 0
     for batch in batches:
-        for values in batch.values:
-            sample = list(islice(reversed(values.items()), _SAMPLE_ROWS))
+        for overlay in batch.overlays:
+            newest = overlay.parts()[-1] if len(overlay) else {}
+            sample = list(islice(reversed(newest.items()), _SAMPLE_ROWS))
             sizes = [
                 row_bytes(len(key) + len(value), page_bytes) for key, value in sample if value is not None
             ]
-            added += sum(sizes) * len(values) // max(len(sample), 1)
+            added += sum(sizes) * len(overlay) // max(len(sample), 1)
         for bucket in _SCATTERED:
-            copied += min(len(batch.values[bucket]) * page_bytes, reader.table_bytes(bucket))
+            copied += min(len(batch.overlays[bucket]) * page_bytes, reader.table_bytes(bucket))
     written = max(os.fstat(database.descriptor).st_size - size_bytes, 0)  # by the flush in progress
     return max(added + max(copied - free_bytes, 0) - written, 0)
