@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import os
 import sys
+from threading import Event, Thread
 from typing import TYPE_CHECKING, Final
 
 if sys.platform != "win32":  # the client library also runs there
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 
 # Errors of a file system that lacks an operation, for example SMB. Any other error means that data is lost.
 UNSUPPORTED: Final = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL)
+
+BACKGROUND_INTERVAL_S: Final = 0.5
 
 
 def sync_file(descriptor: int) -> None:
@@ -52,6 +55,36 @@ def sync_name(path: Path) -> None:
     except OSError as error:
         if error.errno not in (errno.EACCES, errno.EPERM, *UNSUPPORTED):
             raise
+
+
+class BackgroundSync:
+    """Syncs a growing file from time to time during a `with` block.
+
+    The disk then works beside the writer, and the sync that has to follow the block has little left to do.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._ended = Event()
+        self._error: OSError | None = None
+        self._worker = Thread(target=self._run, name="background-sync", daemon=True)
+
+    def __enter__(self) -> None:
+        self._worker.start()
+
+    def __exit__(self, kind: object, *_exception: object) -> None:
+        self._ended.set()
+        self._worker.join()
+        # The system may report lost data to only one sync.
+        if self._error is not None and kind is None:
+            raise self._error
+
+    def _run(self) -> None:
+        try:
+            while not self._ended.wait(BACKGROUND_INTERVAL_S):
+                sync_path(self._path)
+        except OSError as error:
+            self._error = error
 
 
 def _try_full_sync(descriptor: int) -> bool:

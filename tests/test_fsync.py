@@ -5,6 +5,7 @@ import errno
 import fcntl
 import os
 import signal
+import threading
 
 import pytest
 
@@ -105,3 +106,16 @@ def test_a_new_name_tolerates_an_unreadable_directory_but_no_disk_error(mac, tmp
     mac.error = errno.EIO
     with pytest.raises(OSError, match=os.strerror(errno.EIO)):
         fsync.sync_name(tmp_path / "file")
+
+
+def test_background_sync_reports_its_error_at_the_end(tmp_path, monkeypatch):
+    called = threading.Event()
+
+    def fail(path):
+        called.set()
+        raise OSError(errno.EIO, "lost", path)
+
+    monkeypatch.setattr(fsync, "BACKGROUND_INTERVAL_S", 0)
+    monkeypatch.setattr(fsync, "sync_path", fail)
+    with pytest.raises(OSError, match="lost"), fsync.BackgroundSync(tmp_path):
+        called.wait()

@@ -455,7 +455,9 @@ class Backend:
         if not rows:
             return
         database = self._database
-        db, short = database.buckets[bucket], [row for row in rows if len(row[0]) <= CHUNK]
+        db, short = database.buckets[bucket], rows
+        if any(len(key) > CHUNK for key, _ in rows):
+            short = [row for row in rows if len(row[0]) <= CHUNK]
         tally = database.tally.copy()
         if bucket == Bucket.KEY:
             tally.add_rows(short)

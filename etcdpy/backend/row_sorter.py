@@ -2,7 +2,7 @@
 
 Rows are collected in *runs*, which are sorted and written to a temporary file in *blocks*. A merge needs one
 or two blocks of each run. When a file has `RUNS_MAX` runs, they are merged into one run of the next file, so
-memory hardly grows with the number of rows: two files take 500 million.
+memory hardly grows with the number of rows: two files take a billion.
 
 The files have no name, so neither an error nor a crash leaves them behind. All comparisons are made by
 `list.sort`, in calls of some milliseconds, and each access to a file releases the interpreter lock.
@@ -13,28 +13,23 @@ import os
 import tempfile
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
-from operator import itemgetter
 from pathlib import Path
 from typing import Final, Self
 
-from etcdpy.backend.long_keys import Row
-
 # A run of this size is sorted within the processor's cache.
-RUN_ROWS: Final = 32_768
+RUN_ROWS: Final = 16_384
 RUN_BYTES: Final = 8 << 20
-RUNS_MAX: Final = 128
+RUNS_MAX: Final = 256
 # One step of a merge sorts at most two blocks of each run.
-BLOCK_ROWS: Final = 128
-BLOCK_BYTES: Final = 64 << 10
+BLOCK_ROWS: Final = 64
+BLOCK_BYTES: Final = 32 << 10
 
 _LENGTH_BYTES: Final = 4
 _MARSHAL_VERSION: Final = 2  # later ones look for repeated objects, which takes longer
 
-_row_key: Final = itemgetter(0)
-
 
 class RowSorter:
-    """Sorts rows by key. The rows of one key must be added in the order of their values.
+    """Sorts rows, each of which is one byte string: pairs would take twice as long.
 
     Raises:
         OSError: a temporary file cannot be written in `directory`.
@@ -45,9 +40,9 @@ class RowSorter:
         self._directory = directory
         self._run_rows = run_rows
         self._runs_max = runs_max
-        self._rows: list[Row] = []
+        self._rows: list[bytes] = []
         self._size_bytes = 0
-        self._files: list[_RunFile] = []  # the first one has the shortest and newest runs
+        self._files: list[_RunFile] = []  # the first one has the shortest runs
 
     def __enter__(self) -> Self:
         return self
@@ -59,27 +54,27 @@ class RowSorter:
         while self._files:
             self._files.pop().close()
 
-    def add(self, key: bytes, value: bytes) -> None:
-        self._rows.append((key, value))
-        self._size_bytes += len(key) + len(value)
+    def add(self, row: bytes) -> None:
+        self._rows.append(row)
+        self._size_bytes += len(row)
         self.count += 1
         if len(self._rows) >= self._run_rows or self._size_bytes >= RUN_BYTES:
             self._write_run(0, [self._take_sorted()])
 
-    def pieces(self) -> Iterator[list[Row]]:
+    def pieces(self) -> Iterator[list[bytes]]:
         """Yield all rows in order, in lists that are not empty. Call it once, after the last `add`."""
         rows = self._take_sorted()
         if not self._files:
             return iter([rows] if rows else [])
         self._files[0].write_run([rows])
-        return _merge([run for file in reversed(self._files) for run in file.runs])
+        return _merge([run for file in self._files for run in file.runs])
 
-    def _take_sorted(self) -> list[Row]:
+    def _take_sorted(self) -> list[bytes]:
         rows, self._rows, self._size_bytes = self._rows, [], 0
-        rows.sort(key=_row_key)
+        rows.sort()
         return rows
 
-    def _write_run(self, level: int, pieces: Iterable[list[Row]]) -> None:
+    def _write_run(self, level: int, pieces: Iterable[list[bytes]]) -> None:
         if level == len(self._files):
             self._files.append(_RunFile(self._directory))
         file = self._files[level]
@@ -90,7 +85,7 @@ class RowSorter:
 
 
 class _RunFile:
-    """A temporary file with runs, oldest first. Each block is its length followed by its rows."""
+    """A temporary file with runs. Each block is its length followed by its rows."""
 
     def __init__(self, directory: Path) -> None:
         self.runs: list[_Run] = []
@@ -105,7 +100,7 @@ class _RunFile:
         self._size_bytes = 0
         self.runs = []
 
-    def write_run(self, pieces: Iterable[list[Row]]) -> None:
+    def write_run(self, pieces: Iterable[list[bytes]]) -> None:
         start = self._size_bytes
         for rows in pieces:
             data = memoryview(_encode_blocks(rows))
@@ -120,7 +115,7 @@ class _Run:
     """The unread part of a run: `rows` in memory, and the blocks after them."""
 
     def __init__(self, descriptor: int, start: int, end: int) -> None:
-        self.rows: list[Row] = []
+        self.rows: list[bytes] = []
         self._descriptor = descriptor
         self._position = start
         self._end = end
@@ -137,14 +132,14 @@ class _Run:
             return
         length = int.from_bytes(self._length or os.pread(self._descriptor, _LENGTH_BYTES, self._position))
         data = os.pread(self._descriptor, length + _LENGTH_BYTES, self._position + _LENGTH_BYTES)
-        block: list[Row] = marshal.loads(data)
+        block: list[bytes] = marshal.loads(data)
         self._length = data[length:]
         self._position += _LENGTH_BYTES + length
         self._block_rows = len(block)
         self.rows += block
 
 
-def _encode_blocks(rows: list[Row]) -> bytes:
+def _encode_blocks(rows: list[bytes]) -> bytes:
     parts: list[bytes] = []
     start, count = 0, BLOCK_ROWS
     while start < len(rows):
@@ -159,19 +154,19 @@ def _encode_blocks(rows: list[Row]) -> bytes:
     return b"".join(parts)
 
 
-def _merge(runs: list[_Run]) -> Iterator[list[Row]]:
-    """Yield the rows of runs in order. The oldest run is first, which keeps the order of a key's rows."""
+def _merge(runs: list[_Run]) -> Iterator[list[bytes]]:
+    """Yield the rows of runs in order."""
     while True:
         for run in runs:
             run.fill()
         # No row that is still in a file is before this one.
         bound = min([run.rows[-1] for run in runs if run.has_blocks], default=None)
-        rows: list[Row] = []
+        rows: list[bytes] = []
         for run in runs:
             count = len(run.rows) if bound is None else bisect_right(run.rows, bound)
             rows += run.rows[:count]
             del run.rows[:count]
         if not rows:
             return
-        rows.sort(key=_row_key)
+        rows.sort()
         yield rows

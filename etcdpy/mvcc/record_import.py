@@ -12,16 +12,19 @@ Memory does not grow with the store, because sorting uses temporary files beside
 """
 
 from collections.abc import Callable, Container, Iterable
-from typing import Final
+from struct import Struct
+from typing import Any, Final, cast
 
 from google.protobuf.message import DecodeError
 
 from etcdpy.backend import Backend, Bucket
 from etcdpy.backend.row_sorter import RUN_ROWS, RUNS_MAX, RowSorter
+from etcdpy.fsync import BackgroundSync
 from etcdpy.mvcc.errors import CorruptStore
 from etcdpy.mvcc.key_counts import SEGMENT_KEYS_MAX, count_row
 from etcdpy.mvcc.key_index import (
     LEASED_BYTES,
+    LIVE_BYTES,
     TOMBSTONE_BYTES,
     Row,
     attachment_bounds,
@@ -32,8 +35,15 @@ from etcdpy.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK
 from etcdpy.proto.kv_pb2 import KeyValue
 
 # The records of one LMDB transaction, which keeps its pages in memory.
-BATCH_ROWS: Final = 4096
+BATCH_ROWS: Final = 1024
 BATCH_BYTES: Final = 1 << 20
+
+# An entry is sorted as: key, two zero bytes, entry, length of the entry. Zero bytes in the key are escaped,
+# so a key sorts before all keys that begin with it.
+_SEPARATOR: Final = b"\x00\x00"
+_USUAL_SUFFIX: Final = Struct(f">2x{REVISION_BYTES}sQQB")
+_ZERO: Final = b"\x00"
+_ESCAPED_ZERO: Final = b"\x00\x01"
 
 # Tags of the fields of a KeyValue.
 _KEY: Final = 0x0A
@@ -75,6 +85,7 @@ def import_records(
     backend.flush_sync()
     directory = backend.path.parent
     with (
+        BackgroundSync(backend.path),
         RowSorter(directory, run_rows, runs_max) as entries,
         RowSorter(directory, run_rows, runs_max) as links,
         RowSorter(directory, run_rows, runs_max) as attachments,
@@ -88,11 +99,11 @@ def import_records(
         index.finish()
         entries.close()
         for rows in links.pieces():
-            backend.append(Bucket.LINKS, rows)
+            backend.append(Bucket.LINKS, [(row[:REVISION_BYTES], row[REVISION_BYTES:]) for row in rows])
             on_progress(len(rows))
         links.close()
         for rows in attachments.pieces():
-            backend.append(Bucket.ATTACHMENTS, rows)
+            backend.append(Bucket.ATTACHMENTS, [(row, b"") for row in rows])
             on_progress(0)
     return count
 
@@ -100,10 +111,12 @@ def import_records(
 def _copy_records(
     backend: Backend, records: Iterable[Row], entries: RowSorter, on_progress: Callable[[int], None]
 ) -> int:
-    batch: list[Row] = []
+    batch: list[Any] = []  # compiled code would copy each Row
     count = size_bytes = 0
     previous = b""
-    for revision, data in records:
+    for record in cast("Iterable[Any]", records):
+        revision: bytes = record[0]
+        data: bytes = record[1]
         if len(revision) not in (REVISION_BYTES, TOMBSTONE_BYTES):
             raise CorruptStore(f"a record with a revision of {len(revision)} bytes")
         plain = revision if len(revision) == REVISION_BYTES else revision[:REVISION_BYTES]
@@ -113,7 +126,7 @@ def _copy_records(
         # An empty record is that by which a restore raises the revision.
         if data and not _add_usual_put(entries, revision, data):
             _add_record(entries, revision, data)
-        batch.append((revision, data))
+        batch.append(record)
         count += 1
         size_bytes += len(data)
         if len(batch) == BATCH_ROWS or size_bytes >= BATCH_BYTES:
@@ -134,18 +147,19 @@ def _add_record(entries: RowSorter, revision: bytes, data: bytes) -> None:
     key = record.key
     if not key:
         raise CorruptStore(f"the record at revision {revision.hex()} has no key")
-    if len(revision) == TOMBSTONE_BYTES:
-        entries.add(key, revision[:REVISION_BYTES] + TOMBSTONE_MARK)
-        return
     create_revision, version = record.create_revision, record.version
-    if create_revision < 0 or version < 0:
+    if len(revision) == TOMBSTONE_BYTES:
+        entry = revision[:REVISION_BYTES] + TOMBSTONE_MARK
+    elif create_revision < 0 or version < 0:
         raise CorruptStore(f"the record at revision {revision.hex()} has a negative revision or version")
-    entries.add(key, encode_entry(revision, create_revision, version, record.lease, version))
+    else:
+        entry = encode_entry(revision, create_revision, version, record.lease, version)
+    entries.add(b"".join([_escape(key), _SEPARATOR, entry, len(entry).to_bytes()]))
 
 
 def _add_usual_put(entries: RowSorter, revision: bytes, data: bytes) -> bool:
     """Fast path of `_add_record` for a put without a lease, encoded as etcd does. Return False for others."""
-    if len(revision) != REVISION_BYTES or data[0] != _KEY:
+    if len(revision) != REVISION_BYTES:
         return False
     key_bytes, key_start = _read_field(data, 0, _KEY)
     create_revision, position = _read_field(data, key_start + key_bytes, _CREATE_REVISION)
@@ -157,8 +171,12 @@ def _add_usual_put(entries: RowSorter, revision: bytes, data: bytes) -> bool:
     if position != len(data) or not key_bytes:
         return False
     key = data[key_start : key_start + key_bytes]
-    entries.add(key, encode_entry(revision, create_revision, version, 0, version))
+    entries.add(_escape(key) + _USUAL_SUFFIX.pack(revision, create_revision, version, LIVE_BYTES))
     return True
+
+
+def _escape(key: bytes) -> bytes:
+    return key.replace(_ZERO, _ESCAPED_ZERO) if 0 in key else key
 
 
 def _read_field(data: bytes, position: int, tag: int) -> tuple[int, int]:
@@ -203,13 +221,20 @@ class _IndexBuilder:
         # Depths and revisions of the key to which later links may jump, and the newest. Empty for one entry.
         self._targets: list[tuple[int, bytes]] = []
 
-    def add(self, rows: list[Row]) -> None:
-        for key, entry in rows:
+    def add(self, rows: list[bytes]) -> None:
+        for row in rows:
+            end = len(row) - 1
+            start = end - row[end]
+            key, entry = row[: start - len(_SEPARATOR)], row[start:end]
+            if 0 in key:
+                key = key.replace(_ESCAPED_ZERO, _ZERO)
             if key == self._key:
                 self._replace_entry(entry)
             else:
                 self._finish_key()
                 self._key, self._entry = key, entry
+                if len(self._index) == BATCH_ROWS:
+                    self._write()
         self._write()
 
     def finish(self) -> None:
@@ -232,7 +257,7 @@ class _IndexBuilder:
             row += targets[-1][1]
         revision = entry[:REVISION_BYTES]
         targets.append((depth, revision))
-        self._links.add(revision, row)
+        self._links.add(revision + row)
         if len(entry) != TOMBSTONE_BYTES:
             create_revision, version, lease, _ = decode_live_entry(entry)
             if version != depth:
@@ -255,7 +280,7 @@ class _IndexBuilder:
         if len(entry) >= LEASED_BYTES:
             lease = decode_live_entry(entry)[2]
             if lease in self._leases:
-                self._attachments.add(attachment_bounds(lease)[0] + key, b"")
+                self._attachments.add(attachment_bounds(lease)[0] + key)
 
     def _write(self) -> None:
         self._backend.append(Bucket.INDEX, self._index)

@@ -60,13 +60,26 @@ def _open_bbolt(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Cont
         if needs_digest and reader.size_bytes < size < reader.size_bytes + bolt.DIGEST_BYTES:
             raise truncated(name, "it ends inside its hash; --skip-hash-check restores it without the check")
         if needs_digest and bolt.has_digest(size):
-            with Progress("Checking the hash", size - bolt.DIGEST_BYTES) as progress:
-                bolt.check_digest(_path_of(file), progress.advance)
+            _check_digest(file, size)
         if NAMES[Bucket.KEY] not in reader.buckets():
             raise foreign(name, "it is a bbolt database of another program")
         if needs_digest and not bolt.has_digest(size):
-            raise CommandError(bolt.MISSING_DIGEST)
+            # A copy of a database has whole pages.
+            rest = (
+                f": {name} ends with bytes that are neither a page nor a hash"
+                if size % reader.meta.page_bytes
+                else ""
+            )
+            raise CommandError(bolt.MISSING_DIGEST + rest)
         yield read_contents(reader)
+
+
+def _check_digest(file: IO[bytes], size: int) -> None:
+    try:
+        with Progress("Checking the hash", size - bolt.DIGEST_BYTES) as progress:
+            bolt.check_digest(_path_of(file), progress.advance)
+    except bolt.CorruptFile as error:
+        raise CommandError(str(error)) from error
 
 
 @contextmanager

@@ -16,6 +16,7 @@ from etcdpy.cluster.bootstrap import check_advertised_urls, initial_conf_changes
 from etcdpy.cluster.urls import parse_initial_cluster, parse_urls
 from etcdpy.cluster.v2_format import ClusterState, dump_store
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.mvcc import CorruptStore
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
@@ -28,6 +29,7 @@ from etcdpy.utl.database import (
     require_exists,
     write_database,
 )
+from etcdpy.utl.file_kind import damaged
 from etcdpy.utl.lock import lock_database
 from etcdpy.utl.output import ResultValue, check_format, log_info, print_result
 
@@ -98,7 +100,10 @@ def restore(arguments: Sequence[str], options: Options) -> None:
     }
     with create_data_directory(layout) as staging:
         log_info("restoring snapshot", **paths)
-        _restore(settings, staging)
+        try:
+            _restore(settings, staging)
+        except (bolt.CorruptFile, CorruptStore) as error:
+            raise damaged(str(settings.file), str(error)) from error
         for member in settings.cluster.members:
             log_info(
                 "added member",

@@ -29,7 +29,16 @@ from etcdpy.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_revision,
 from etcdpy.proto.kv_pb2 import KeyValue
 from tests.support.groups import examples
 
-KEYS = [b"a", b"a\0", b"a\0\0", b"\0", b"\xff", *(b"k" * size for size in (127, 128, 473, 480, 481, 1500))]
+KEYS = [
+    b"a",
+    b"a\0",
+    b"a\0\0",
+    b"a\0\1",
+    b"a\1",
+    b"\0",
+    b"\xff",
+    *(b"k" * size for size in (127, 128, 473, 480, 481, 1500)),
+]
 LEASES = {7, -7, 1 << 62}
 SEGMENT_KEYS_MAX = 4
 
@@ -170,12 +179,11 @@ def test_sorter_returns_all_rows_in_order(tmp_path, order):
         "equal": [1] * 5000,
     }[order]
     rows = [
-        (b"%05d" % number, b"%05d" % place + bytes(70_000 if place % 999 == 0 else 0))
-        for place, number in enumerate(numbers)
+        b"%05d" % number + bytes(70_000 if place % 999 == 0 else 0) for place, number in enumerate(numbers)
     ]
     with RowSorter(tmp_path, 450, 3) as sorter:
         for row in rows:
-            sorter.add(*row)
+            sorter.add(row)
         assert not list(tmp_path.iterdir())  # so a crash leaves nothing
         assert [row for piece in sorter.pieces() for row in piece] == sorted(rows)
 
@@ -186,7 +194,7 @@ def test_sorter_keeps_few_rows_in_memory(tmp_path):
     try:
         with RowSorter(tmp_path, 200, 4) as sorter:
             for _ in range(10_000):
-                sorter.add(rng.randbytes(16), bytes(400))
+                sorter.add(rng.randbytes(400))
             count = sum(map(len, sorter.pieces()))
         peak_bytes = tracemalloc.get_traced_memory()[1]
     finally:

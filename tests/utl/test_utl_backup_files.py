@@ -136,6 +136,12 @@ def test_error_for_a_copy_names_the_flag(sample, utl):
         assert not faults(text)
 
 
+def test_snapshot_that_was_transferred_as_text_is_refused(sample, utl):
+    assert "neither a page nor a hash" in refusal(utl, sample["snapshot"] + b"\n", *RESTORE)
+    for kind in ("snapshot", "database"):
+        assert faults(refusal(utl, sample[kind].replace(b"\n", b"\r\n"), *RESTORE, SKIP)) == ["is damaged"]
+
+
 def test_hash_of_a_compressed_snapshot_is_checked(sample, utl):
     changed = sample["snapshot"].replace(b"value 7 ", b"value 8 ")
     assert "expected sha256" in refusal(utl, gzip.compress(changed), *RESTORE)
