@@ -42,8 +42,8 @@ SNAPSHOT_CHUNK_BYTES = 256 * 1024
 SNAPSHOT_CHUNK_TIMEOUT_S = 60.0
 # The receiver responds only after it has stored and perhaps converted the whole database.
 SNAPSHOT_RESPONSE_TIMEOUT_S = 3600.0
-# After a failed snapshot, the next one waits for this multiple of its duration. Otherwise a member without
-# room would keep the leader reading its whole database all the time.
+# After a failed snapshot, the next one waits for this multiple of its duration, and twice as long each time.
+# Otherwise a member without room would keep the leader reading its whole database all the time.
 SNAPSHOT_PAUSE_RATIO = 4
 SNAPSHOT_PAUSE_S_MAX = 5.0
 
@@ -139,7 +139,7 @@ class RemoteMember:
         self._refusing_urls: set[str] = set()
         self._pipeline: deque[Message] = deque()
         self._pipeline_workers = 0
-        self._next_snapshot_at = 0.0
+        self._next_snapshot_at = self._snapshot_pause_s = 0.0
         self._tasks: set[asyncio.Task[None]] = set()
         self._loop = asyncio.get_running_loop()
         self._read_timeout_s = read_timeout_s
@@ -249,11 +249,11 @@ class RemoteMember:
         finally:
             now = self._loop.time()
             transfers.finish(ok, now - started)
+            pause_s = max(SNAPSHOT_PAUSE_RATIO * (now - started), 2 * self._snapshot_pause_s)
+            self._snapshot_pause_s = 0.0 if ok else min(pause_s, SNAPSHOT_PAUSE_S_MAX)
+            self._next_snapshot_at = now + self._snapshot_pause_s
             # Without a report raft would wait for this follower forever.
             if not ok:
-                self._next_snapshot_at = now + min(
-                    SNAPSHOT_PAUSE_RATIO * (now - started), SNAPSHOT_PAUSE_S_MAX
-                )
                 self._report_unsent()
             self._local_member.report_snapshot(self.member_id, ok)
 

@@ -256,6 +256,22 @@ def test_blocked_snapshot_is_reported_as_failed() -> None:
     run(scenario)
 
 
+def test_the_pause_between_snapshots_grows_until_one_succeeds() -> None:
+    async def scenario() -> None:
+        async with pair() as (one, two):
+            await connect(one, two)
+            snapshot, pauses = Snapshot(5, 1, ConfState([1, 2]), b"{}"), []
+            one.transport.find(2)._snapshot_pause_s = 0.01  # the clock may not move during a failure
+            for is_blocked in (True, True, False):
+                one.transport.set_blocked(2, is_blocked)
+                one.transport.send([Message(MessageType.SNAP, to=2, from_=1, term=1, snapshot=snapshot)])
+                assert await one.member.snapshots.get() == (2, not is_blocked)
+                pauses.append(one.transport.find(2)._snapshot_pause_s)
+            assert pauses[1] > pauses[0] > pauses[2] == 0
+
+    run(scenario)
+
+
 def test_only_the_last_append_response_of_a_batch_is_sent() -> None:
     async def scenario() -> None:
         async with pair() as (one, two):
