@@ -22,10 +22,14 @@ ROWS_MAX = 8
 
 
 async def fill(server, client, count=40, value=b"v" * 1000):
-    """Write keys that a snapshot reads in many steps, after the last entry of the member itself."""
-    await wait_until(lambda: server.member.state.membership.cluster_version is not None)
+    """Write keys that a snapshot reads in many steps."""
     server.member.state.store.rows_max = ROWS_MAX
     await asyncio.gather(*(client.put(f"{number:03}", value) for number in range(count)))
+
+
+async def settle(server):
+    """Wait for the last entry that the member proposes itself."""
+    await wait_until(lambda: server.member.state.membership.cluster_version is not None)
 
 
 def open_snapshot(server, *, is_for_follower=False):
@@ -82,6 +86,7 @@ async def paused_compaction_of(server, client, **kind):
 
 @with_member
 async def test_a_snapshot_has_the_state_of_its_start_whatever_happens_later(server, client):
+    await settle(server)
     state = server.member.state
     await fill(server, client)
     await fill(server, client)
@@ -122,6 +127,7 @@ async def test_a_half_done_compaction_pauses_until_the_last_record_is_encoded(se
 
 @with_member
 async def test_a_snapshot_has_nothing_of_a_staged_entry(server, client):
+    await settle(server)
     await fill(server, client)
     store = server.member.state.store
     expected = stored(server)[b"key"]
@@ -139,6 +145,7 @@ async def test_a_snapshot_has_nothing_of_a_staged_entry(server, client):
 
 @with_member
 async def test_a_step_reads_few_rows_and_few_bytes(server, client):
+    await settle(server)
     await fill(server, client)
     await fill(server, client, 4, bytes(stream.STEP_BYTES))
     await asyncio.gather(*(client.grant(100) for _ in range(10 * ROWS_MAX)))
