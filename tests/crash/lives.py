@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import os
 import random
 import shutil
@@ -327,8 +328,8 @@ class Restore(Scenario):
     def prepare(self) -> None:
         async def run() -> None:
             life = await live(self._place / "saved", _ignore, calls())
-            _, data = await life.saved_snapshot()
-            self._file.write_bytes(data)
+            _, data, _ = await life.saved_snapshot()
+            self._file.write_bytes(gzip.compress(data))
             await life.stop()
 
         asyncio.run(run())
