@@ -66,9 +66,11 @@ def test_the_alarm_for_a_volume_stays_until_it_is_disarmed() -> None:
     cluster.run_for(3)
     assert leader.api.has_space(PUT)
     set_free(leader, 10 * MB)
-    cluster.run_for(1)
+    cluster.run_for(2)
     assert cluster.cause(leader) is Cause.VOLUME
     assert not leader.api.has_space(PUT)
+    follower = next(one for one in cluster.others(leader) if one.member.state.alarms.active)
+    assert not follower.api.has_space(PUT), "its proposal would be written to the leader's log"
     assert leader.api.has_space(pb.TxnRequest()), "it only reads"
     cluster.propose(leader, "delete_range", pb.DeleteRangeRequest(key=b"key"))
     set_free(leader, 900 * MB)
@@ -78,6 +80,7 @@ def test_the_alarm_for_a_volume_stays_until_it_is_disarmed() -> None:
     alarm = pb.AlarmRequest(action="DEACTIVATE", memberID=leader.member.member_id, alarm="NOSPACE")
     cluster.propose(leader, "alarm", alarm)
     assert leader.api.has_space(PUT)
+    assert follower.api.has_space(PUT)
     cluster.propose(leader, "put", PUT)
 
 

@@ -1,8 +1,8 @@
 """Watches the free space on the volumes of the database and the log.
 
 A member ends when it cannot write. That costs nothing but the member while the others have a quorum, whereas
-NOSPACE would stop all writes. Otherwise it raises the alarm in time, so that reads go on. It then refuses
-writes before it proposes them, because refused entries would fill the log, too.
+NOSPACE would stop all writes. Otherwise it raises the alarm in time, so that reads go on. All members
+then refuse writes before they propose them, because refused entries would fill its log, too.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.backend.volume import SPARE_BYTES
 from etcdpy.proto.sizes import human_bytes
+from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.quota import estimate_size
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.own_alarm import Cause
@@ -83,36 +84,45 @@ class VolumeMonitor:
         self._warnings: dict[str, tuple[float, int]] = {}  # time and free space of the last one
         self._copy_gives_way = False  # whether a running defragmentation fails before room is missing
         self._needed_since: float | None = None
+        self._is_needed = False
         self._peers_due_at: float | None = 0.0  # None while they are asked
         # For each other member, the size of this member's file at which that one has no room either.
         self._peer_limits: dict[int, int] = {}
+        self._full_peers: list[int] = []
 
     def tick(self, now: float) -> None:
         member = self._member
         writable = self._measure()
         self._warn(now)
-        if writable is None:
-            member.is_short_of_disk, self._needed_since = False, None
-            return
-        if writable > SPARE_BYTES:
+        if writable is not None and writable > SPARE_BYTES:
             member.state.backend.keep_spare()
-        if self._peers_due_at is not None and now >= self._peers_due_at:
+        has_other_alarm = any(member_id != member.member_id for _, member_id in member.state.alarms.active)
+        if (
+            (writable is not None or has_other_alarm)
+            and self._peers_due_at is not None
+            and now >= self._peers_due_at
+        ):
             self._peers_due_at = None
             self._peers.fetch_space(self._note_peers, needs_size=False)
-        if not self._is_needed_for_quorum():
+        if writable is None or not self._is_needed_for_quorum():
             self._needed_since = None
         elif self._needed_since is None:
             self._needed_since = now
-        member.is_short_of_disk = self._needed_since is not None and (
+        self._is_needed = self._needed_since is not None and (
             member.node.is_alone or now - self._needed_since >= NEEDED_S_MIN
         )
-        if member.is_short_of_disk and writable < 0 and not self._copy_gives_way:
+        member.is_short_of_disk = self._is_needed or self._is_peer_full()
+        if self._is_needed and writable is not None and writable < 0 and not self._copy_gives_way:
             self._raise_alarm()
 
     def admit(self, request: SizedRequest) -> bool:
         """Return whether there is room for a new request. If not, propose the alarm."""
         size, writable = estimate_size(request), self.writable_bytes
         if not size:
+            return True
+        if self._is_peer_full():
+            return False
+        if not self._is_needed:
             return True
         if writable is not None and writable < size:
             writable = self._measure()  # earlier requests may have needed less than their estimates
@@ -191,6 +201,12 @@ class VolumeMonitor:
             for member_id, report in reports.items()
             if report is not None and report.writable_bytes is not None
         }
+        self._full_peers = [member_id for member_id, limit in self._peer_limits.items() if limit < size]
+
+    def _is_peer_full(self) -> bool:
+        """Return whether another member has raised the alarm, and has no room for refused entries."""
+        active = self._member.state.alarms.active
+        return bool(active) and any((NOSPACE, member_id) in active for member_id in self._full_peers)
 
     def _is_needed_for_quorum(self) -> bool:
         """Return whether the voters that are connected and have room would be too few without this one."""
