@@ -484,7 +484,7 @@ USERS = [
 
 ALARMS = [
     Step("put a/1", stdin="x" * 900_000),
-    Step("defrag", took=True),  # the quota counts the size of the file
+    Step("defrag", took=True),  # the quota counts only what is flushed
     Step("put a/2", stdin="x" * 900_000),
     Step("put a/3", stdin="x" * 900_000),
     *in_formats("alarm list", ALL_FORMATS),

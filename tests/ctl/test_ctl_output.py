@@ -12,6 +12,7 @@ import pytest
 
 from tests.ctl.command_scripts import ALARMS, SESSIONS
 from tests.support.ctl_comparison import CtlComparison, Step, start_comparison
+from tests.support.programs import without_self_maintenance
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -46,6 +47,7 @@ def test_output_equals_etcdctl(servers: CtlComparison, name: str) -> None:
 
 
 def test_output_about_alarms_equals_etcdctl(reference: Kind, candidate: Kind, tmp_path: Path) -> None:
+    candidate = without_self_maintenance(candidate)
     with start_comparison(reference, candidate, tmp_path, ["--quota-backend-bytes=1500000"]) as started:
         check_output(started, ALARMS)
 

@@ -20,7 +20,12 @@ import grpc
 import pytest
 
 from tests.support.client import Client
-from tests.support.programs import clean_environment, etcdctl_programs, reference_program
+from tests.support.programs import (
+    clean_environment,
+    etcdctl_programs,
+    reference_program,
+    without_self_maintenance,
+)
 from tests.support.quorum import MixedCluster
 from tests.support.waiting import eventually
 
@@ -102,7 +107,9 @@ def cluster(
 ) -> Iterator[MixedCluster]:
     directory = tmp_path_factory.mktemp(f"members-{request.param}")
     with MixedCluster(
-        directory, [candidate] * request.param, flags=[f"--quota-backend-bytes={QUOTA_BYTES}"]
+        directory,
+        [without_self_maintenance(candidate)] * request.param,
+        flags=[f"--quota-backend-bytes={QUOTA_BYTES}"],
     ) as made:
         yield made
 

@@ -24,6 +24,7 @@ PATH = Path("/directory/file")
 NOT_SIMULATED = frozenset(
     {
         "open",
+        "append",
         "close",
         "abandon",
         "view",

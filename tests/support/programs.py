@@ -76,6 +76,11 @@ def candidate_kind(name: str) -> Kind:
     return Kind("-".join(Path(name).parts[1:]), (name,))
 
 
+def without_self_maintenance(kind: Kind) -> Kind:
+    """Return a server that leaves its alarms and its free space to the test, however long that takes."""
+    return Kind(kind.name, (*kind.command, "--auto-maintenance=false")) if kind.name == "etcdpy" else kind
+
+
 def etcdpy_command() -> tuple[str, ...]:
     """Return the installed console script, or `python -m etcdpy` if the package is not installed."""
     script = Path(sys.executable).parent / "etcdpy"
