@@ -149,7 +149,8 @@ class VolumeMonitor:
             self.writable_bytes = None
             return None
         # Free pages replace a part of the reserve, so that writes can continue after a compaction.
-        reserve -= min(backend.size_bytes - backend.size_in_use_bytes, reserve // 2)
+        compacted = backend.quota_bytes - backend.live_bytes
+        reserve -= min(backend.size_bytes - backend.size_in_use_bytes, compacted, reserve // 2)
         pending, is_shared = member.pending_bytes, data.device == wal.device
         unwritten = backend.growth_bytes + FILE_FACTOR * pending
         room = data.available_bytes - reserve - unwritten
@@ -162,7 +163,7 @@ class VolumeMonitor:
             log_room += wal.available_bytes // segment * segment
             writable = min(room // FILE_FACTOR, log_room)
         if self._alarm.cause is Cause.VOLUME:  # a defragmentation may use the reserve now
-            backend.keep_free(unwritten + SPARE_BYTES // 2)
+            backend.keep_free(unwritten)
             self._copy_gives_way = False
         else:
             is_segment_due = is_shared and left < NEXT_SEGMENT_SHARE * segment
