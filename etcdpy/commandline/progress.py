@@ -88,8 +88,8 @@ class Progress:
         return " ".join([*parts, f"{minutes}:{seconds:02d}"])
 
 
-def file_progress(label: str, path: Path) -> Progress:
-    """Return a display of the size of a file that is being written, whose final size is not known."""
+def file_progress(label: str, path: Path, expected_bytes: int = 0) -> Progress:
+    """Return a display for a file that is being written: its share of an estimated size, or its size."""
 
     def measure() -> int:
         try:
@@ -97,7 +97,7 @@ def file_progress(label: str, path: Path) -> Progress:
         except OSError:  # not yet created, or renamed already
             return 0
 
-    return Progress(label, measure=measure)
+    return Progress(label, expected_bytes, in_bytes=not expected_bytes, measure=measure)
 
 
 def _columns() -> int:

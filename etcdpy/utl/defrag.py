@@ -57,7 +57,7 @@ def _defragment(path: Path) -> tuple[int, int]:
         return before, path.stat().st_size
     failures: list[BackendError] = []
     copy = path.with_name(path.name + COPY_SUFFIX)
-    with open_lmdb(path) as backend, file_progress("Rewriting", copy):
+    with open_lmdb(path) as backend, file_progress("Rewriting", copy, backend.defragmented_bytes):
         before = backend.size_bytes
         backend.defragment(lambda error: failures.append(error) if error is not None else None)
         if failures:

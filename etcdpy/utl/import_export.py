@@ -101,7 +101,8 @@ def _export(
         position = _applied_position(member, backend.consistent_index, backend.consistent_term)
         members = _limit_cluster_version(Membership(backend).state(), target_version)
         with create_data_directory(target) as staging, backend.view() as view:
-            _write_bbolt_database(staging, view, members)
+            with file_progress("Writing the database", staging.backend, backend.live_bytes):
+                _write_bbolt_database(staging, view, members)
             _write_log(staging, member, position, members, _v2_dump(backend, members, target_version))
     return position
 
@@ -266,7 +267,7 @@ def _write_bbolt_database(staging: Layout, view: Reader, members: ClusterState) 
     buckets[NAMES[Bucket.CLUSTER]] = lambda: sorted(cluster.items())
     buckets[NAMES[Bucket.MEMBERS]] = lambda: sorted(encoded.items())
     descriptor = os.open(staging.backend, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    with open(descriptor, "w+b") as file, file_progress("Writing the database", staging.backend):
+    with open(descriptor, "w+b") as file:
         bolt.write_file(file, buckets)
         file.flush()
         sync_file(descriptor)
