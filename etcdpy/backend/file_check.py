@@ -7,6 +7,7 @@ free.
 """
 
 import os
+from collections.abc import Iterator
 from pathlib import Path
 from struct import Struct
 from typing import Final
@@ -86,9 +87,8 @@ class PageFile:
         if free < missing:
             raise self._truncated()
 
-    def _free_pages(self, root: int) -> list[int]:
-        """Return the page numbers in the tree of free pages. Its values are lists of them."""
-        found: list[int] = []
+    def _free_pages(self, root: int) -> Iterator[int]:
+        """Yield the page numbers in the tree of free pages. Its values are lists of them."""
         waiting = [] if root == NO_PAGE else [root]
         visits = 0
         while waiting:
@@ -111,8 +111,7 @@ class PageFile:
                     (first,) = _NUMBER.unpack_from(page, start)
                     value = self._read(first, PAGE.size + (low | high << 16))[PAGE.size :]
                 numbers = memoryview(value).cast("Q")
-                found += numbers[1 : 1 + numbers[0]]
-        return found
+                yield from numbers[1 : 1 + numbers[0]].tolist()
 
     def _read(self, number: int, size: int = 0) -> bytes:
         """Read a page, or `size` bytes from its start."""
