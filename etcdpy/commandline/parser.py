@@ -143,6 +143,7 @@ class Command:
         title: section of the parent's help page that lists the command.
         titles: sections of the command's own help page, in order.
         has_hidden_flags: whether help pages omit the command's flags.
+        is_addition: whether etcd's program lacks the command. It takes no abbreviation from the others.
     """
 
     name: str
@@ -157,6 +158,7 @@ class Command:
     title: str = ""
     titles: tuple[str, ...] = ()
     has_hidden_flags: bool = False
+    is_addition: bool = False
 
     @property
     def path(self) -> str:
@@ -168,6 +170,7 @@ class Command:
             if command.name == name:
                 return command
         matches = [command for command in self.commands if by_prefix and command.name.startswith(name)]
+        matches = [command for command in matches if not command.is_addition] or matches
         return matches[0] if len(matches) == 1 else None
 
 

@@ -328,6 +328,19 @@ DOWNGRADE: Final = _group(
     ),
 )
 
+USAGE: Final = Command(
+    "usage",
+    "Shows what fills the database, and what frees space",
+    usage=f"{NAME} usage [prefix] [flags]",
+    flags=flags.USAGE,
+    run=_import_on_run("usage", "usage"),
+    parents=(NAME,),
+    long=help_texts.USAGE,
+    example=help_texts.USAGE_EXAMPLES,
+    title=MAINTENANCE,
+    is_addition=True,
+)
+
 # In the order of etcdctl, which determines the order of suggestions for a mistyped name.
 ROOT: Final = Command(
     NAME,
@@ -392,6 +405,7 @@ ROOT: Final = Command(
             flags.CLUSTER,
             title=MAINTENANCE,
         ),
+        USAGE,
         ENDPOINT,
         _command(
             "move-leader",

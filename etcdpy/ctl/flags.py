@@ -202,3 +202,9 @@ SCALE: Final = (
 COMPACTION: Final = (
     Flag("physical", False, "'true' to wait for compaction to physically remove all old revisions"),
 )
+USAGE: Final = (
+    Flag("depth", 2, "Number of levels below the prefix to show"),
+    Flag("separator", "/", "Text that ends a level of a key"),
+    Flag("prefixes", 20, "Number of prefixes to show, the largest first"),
+    Flag("keys", 5, "Number of largest and of most rewritten keys to show"),
+)

@@ -54,6 +54,24 @@ SNAPSHOT_EXAMPLES: Final = f"""  # Save a snapshot of the member at 127.0.0.1:23
   # Save a snapshot of another member, over TLS and as a user
   {NAME} --endpoints=https://10.0.0.1:2379 --cacert=ca.crt --user=root snapshot save backup.db"""
 
+USAGE: Final = """Shows what fills the database of one member, and the commands that free space.
+
+LIVE is the size of the current keys and values. HISTORY is that of older values and deletions, which a
+compaction removes. VERSIONS counts the stored values and deletions, WRITES the puts since a key was created.
+
+The member reads its database in short steps, and needs the role root if authentication is enabled. From etcd,
+all values with the prefix are fetched page by page, and the history is unknown. The scan has no time limit
+unless --command-timeout is given; with etcd, that limit applies to each page."""
+
+USAGE_EXAMPLES: Final = f"""  # The largest prefixes and keys
+  {NAME} usage
+
+  # The pods of Kubernetes by namespace
+  {NAME} usage /registry/pods/ --depth=1
+
+  # Keys like user:17:name, as JSON
+  {NAME} usage --separator=: -w json"""
+
 CHECK_DATASCALE: Final = """Writes keys and prints how much memory the server needs for them.
 
 The memory is that of the first endpoint."""

@@ -179,6 +179,12 @@ def _find_jump(rows: Rows, depth: int, replaced: bytes) -> bytes:
     return revision
 
 
+def replaced_entry(rows: Rows, entry: bytes) -> bytes | None:
+    """Return the entry that a key had before this one, None if there was none or its link is compacted."""
+    row = rows.get(_LINKS, entry[:REVISION_BYTES])
+    return row[:-REVISION_BYTES] if row is not None and len(row) in _WITH_JUMP else row
+
+
 def entry_at(rows: Rows, newest: bytes, revision: int) -> bytes | None:
     """Return the newest entry of a key at `revision`, which may be a tombstone."""
     return entry_before(rows, newest, encode_main(revision + 1))

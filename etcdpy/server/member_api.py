@@ -15,6 +15,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.background.defragmentation import defragment
+from etcdpy.server.background.usage_scans import UsageScans
 from etcdpy.server.downgrade import Downgrades
 from etcdpy.server.errors import BadLeaderTransferee, NotLeader
 from etcdpy.server.lease_lists import Listings, list_keys
@@ -27,8 +28,10 @@ if TYPE_CHECKING:
 
     from etcdpy.backend import BackendError
     from etcdpy.mvcc import HashKV
+    from etcdpy.proto.usage_pb2 import UsageRequest
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.background.hashing import Hashing
+    from etcdpy.server.background.usage_scans import UsageCaller
     from etcdpy.server.logins import Logins
     from etcdpy.server.member import Member
     from etcdpy.server.membership_changes import Reconfiguration
@@ -83,6 +86,7 @@ class MemberApi:
         self.request_ids: RequestIds = member.request_ids
         self._downgrades = Downgrades(member)
         self._status = StatusReport(member)
+        self._usage_scans = UsageScans(member)
         self._checked_version: Version | None = None
         self._is_capable = True
         self.state: State = member.state
@@ -334,6 +338,10 @@ class MemberApi:
             done(Result(pb.DefragmentResponse(), error))
 
         defragment(member.state.backend, member.log, member.clock, ended)
+
+    def scan_usage(self, request: UsageRequest, caller: UsageCaller) -> None:
+        """Measure what fills the database, in short steps."""
+        self._usage_scans.add(request, caller)
 
     def hash(self, done: Callable[[int | None, Exception | None], None]) -> None:
         """Hash the whole backend, in short steps."""

@@ -539,7 +539,7 @@ def help_pages() -> list[Step]:
         words, command = pending.pop()
         prose = any(command.path.endswith(name) for name in PROSE_PAGES)
         steps.append(Step(" ".join((*words, "--help")), prose=prose))
-        pending += [((*words, child.name), child) for child in command.commands]
+        pending += [((*words, child.name), child) for child in command.commands if not child.is_addition]
     return steps
 
 

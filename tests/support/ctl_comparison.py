@@ -56,6 +56,8 @@ STATE = tuple(
 )
 # Go's text format of a message has one or two spaces here, depending on the build of the program.
 GO_SPACES = re.compile(r"(memberID:\d+) +alarm")
+# The line in the list of commands that etcdctl does not have.
+ADDED_COMMAND = re.compile(r"^  usage +Shows what fills .*\n", re.MULTILINE)
 # The parts of a help page that etcdpyctl words differently.
 PROSE = re.compile(r"\A(?:.*\n)*?(?=Usage:)|(?<=\nExamples:\n)(?:.+\n|\n(?= ))*")
 
@@ -138,7 +140,7 @@ class Side:
 
     def _mask(self, text: str, step: Step, server: Server) -> str:
         text = text.replace(server.endpoint, "(endpoint)").replace(str(self.directory / self.name), "(file)")
-        text = text.replace("etcdpyctl", "etcdctl")
+        text = ADDED_COMMAND.sub("", text.replace("etcdpyctl", "etcdctl"))
         for name, number in self.names.items():
             for form in (number.zfill(16), number.rjust(16), number, str(int(number, 16))):
                 text = text.replace(form, f"({name})")

@@ -32,7 +32,7 @@ OTHER_VERSION: Final = "other"
 HANDLING_BOUNDS: Final[tuple[float, ...]] = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 
 # Metrics of these services appear with their first call; all others exist from the start.
-_ON_DEMAND: Final[tuple[str, ...]] = ("v3lockpb.", "v3electionpb.")
+_ON_DEMAND: Final[tuple[str, ...]] = ("v3lockpb.", "v3electionpb.", "etcdpy.")
 
 _STARTED: Final = "Total number of RPCs started on the server."
 _HANDLED: Final = "Total number of RPCs completed on the server, regardless of success or failure."

@@ -15,7 +15,9 @@ if TYPE_CHECKING:
     from etcdpy.auth import AuthInfo
     from etcdpy.mvcc import HashKV
     from etcdpy.proto import rpc_pb2
+    from etcdpy.proto.usage_pb2 import UsageRequest
     from etcdpy.server.apply.quota import SizedRequest
+    from etcdpy.server.background.usage_scans import UsageCaller
     from etcdpy.server.proposals import Done, RequestIds
     from etcdpy.server.report.counters import MemberMetrics
     from etcdpy.server.scheduler import Scheduler
@@ -204,6 +206,9 @@ class MemberView(RoutedMember, Protocol):
 
     def defragment(self, done: Done) -> None:
         """Defragment the backend, to return unused space to the file system."""
+
+    def scan_usage(self, request: UsageRequest, caller: UsageCaller) -> None:
+        """Measure what fills the database, for a valid request. Raises TooManyRequests."""
 
     def hash(self, done: Callable[[int | None, Exception | None], None]) -> None:
         """Compute the hash of the whole backend. `done` receives the hash or an error."""

@@ -1,0 +1,99 @@
+"""Measures the stored versions of all keys with a prefix, in steps.
+
+The scan follows the index in key order, and the links from each key to its older records. It counts each key
+as it is when the scan reaches it. Between two steps it keeps only a key and a revision, so it delays no
+compaction, and it can continue in a store that a snapshot has replaced.
+"""
+
+from typing import Final
+
+from etcdpy.backend import Bucket
+from etcdpy.backend.reader import AFTER
+from etcdpy.mvcc.key_index import TOMBSTONE_BYTES, decode_live_entry, replaced_entry
+from etcdpy.mvcc.records import REVISION_BYTES, encode_main
+from etcdpy.mvcc.store import Store
+from etcdpy.mvcc.values import STEP_BYTES
+from etcdpy.usage.sums import UsageSums
+
+_KEY: Final = Bucket.KEY.value
+_INDEX: Final = Bucket.INDEX.value
+
+# Fewer than in other jobs, because the records of neighbouring keys are on different pages.
+STEP_RECORDS: Final = 256
+
+
+class UsageScan:
+    """Adds the keys with a prefix to the sums."""
+
+    def __init__(self, prefix: bytes, sums: UsageSums) -> None:
+        self._prefix = prefix
+        self._sums = sums
+        self._position: bytes | None = prefix
+        self._page_rows = STEP_RECORDS
+        self._records_left = 0
+        self._bytes_left = 0
+        # The key that is being measured, and the entry of its next older record.
+        self._key = b""
+        self._older: bytes | None = None
+        self._live_bytes = 0
+        self._history_bytes = 0
+        self._versions = 0
+        self._writes = 0
+
+    def step(self, store: Store) -> bool:
+        """Read about `STEP_RECORDS` records or `STEP_BYTES`. Return whether there are more."""
+        self._records_left = records_max = min(STEP_RECORDS, store.rows_max)
+        self._bytes_left = STEP_BYTES
+        # Before this revision, a key has only one record that a compaction keeps.
+        compacted = encode_main(store.compact_revision + 1)
+        if self._older is not None and (not self._finish_key(store, compacted) or self._is_step_over()):
+            return True
+        if self._position is None:
+            return False
+        page_rows = min(self._page_rows, records_max)
+        rows, self._position = store.backend.page(_INDEX, self._position, None, page_rows)
+        for number, (key, entry) in enumerate(rows, 1):
+            if not key.startswith(self._prefix):
+                self._position = None
+                return False
+            self._start_key(store, key, entry, compacted)
+            if not self._finish_key(store, compacted) or self._is_step_over():
+                # The other rows are read again, because their entries may change before the next step.
+                self._position, self._page_rows = key + AFTER, 2 * number
+                return True
+        self._page_rows = 2 * page_rows
+        return self._position is not None
+
+    def _is_step_over(self) -> bool:
+        return self._records_left <= 0 or self._bytes_left <= 0
+
+    def _start_key(self, store: Store, key: bytes, entry: bytes, compacted: bytes) -> None:
+        self._key = key
+        self._live_bytes = self._history_bytes = self._versions = self._writes = 0
+        size = self._read(store, entry, compacted)
+        if len(entry) == TOMBSTONE_BYTES:
+            self._history_bytes = size
+        else:
+            self._live_bytes = size
+            self._writes = decode_live_entry(entry)[1]
+
+    def _finish_key(self, store: Store, compacted: bytes) -> bool:
+        """Add the key to the sums, with its older records. Return False if the step ends before that."""
+        while self._older is not None:
+            if self._is_step_over():
+                return False
+            self._history_bytes += self._read(store, self._older, compacted)
+        if self._versions:
+            self._sums.add(self._key, self._live_bytes, self._history_bytes, self._versions, self._writes)
+        return True
+
+    def _read(self, store: Store, entry: bytes, compacted: bytes) -> int:
+        """Count the record of an entry and find the next older one. Return its size, 0 if it is compacted."""
+        record = store.backend.get(_KEY, entry if len(entry) == TOMBSTONE_BYTES else entry[:REVISION_BYTES])
+        self._older = None if entry < compacted else replaced_entry(store.backend, entry)
+        self._records_left -= 1
+        if record is None:
+            return 0
+        self._versions += 1
+        self._bytes_left -= len(record)
+        return len(record)

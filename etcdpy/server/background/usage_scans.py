@@ -1,0 +1,125 @@
+"""Runs the scans of `etcdpyctl usage` and the console as a job, in short steps between other work."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Final, Protocol
+
+from etcdpy.backend import BackendError
+from etcdpy.mvcc.usage_scan import UsageScan
+from etcdpy.proto.usage_pb2 import UsageAlarm
+from etcdpy.server.apply.alarms import name_of
+from etcdpy.server.errors import TooManyRequests
+from etcdpy.usage.sums import UsageSums
+
+if TYPE_CHECKING:
+    from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest
+    from etcdpy.server.member import Member
+
+# These scans take turns, so that a small prefix does not wait for a large one. Each needs up to 4 MiB.
+RUNNING_MAX: Final = 4
+# Scans that wait for their start. Callers with equal requests share one.
+WAITING_MAX: Final = 64
+STEPS_PER_PROGRESS: Final = 256
+
+
+class UsageCaller(Protocol):
+    """Receives the progress and the result of a scan."""
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether the call has ended. A scan ends with its last caller."""
+
+    def progress(self, scanned_keys: int) -> None:
+        """Called from time to time while the scan runs."""
+
+    def finish(self, result: UsageReport | Exception) -> None:
+        """Called at the end of the scan, unless the caller is gone."""
+
+
+class _Scan:
+    """A request, its callers and its progress."""
+
+    def __init__(self, request: UsageRequest, caller: UsageCaller) -> None:
+        self.request = request
+        self.callers = [caller]
+        self.sums = UsageSums(request)
+        self.reader = UsageScan(request.prefix, self.sums)
+        self.steps = 0
+        self.compacted_at_start = 0
+
+    def has_callers(self) -> bool:
+        """Drop the callers that are gone, and return whether any are left."""
+        self.callers = [caller for caller in self.callers if not caller.is_gone]
+        return bool(self.callers)
+
+
+class UsageScans:
+    """The running and waiting scans of one member."""
+
+    def __init__(self, member: Member) -> None:
+        self._member = member
+        self._running: deque[_Scan] = deque()
+        self._waiting: deque[_Scan] = deque()
+        self._job = member.scheduler.job("usage", self._step, self._backlog)
+
+    def add(self, request: UsageRequest, caller: UsageCaller) -> None:
+        """Start a scan for a valid request. Raises TooManyRequests."""
+        self._waiting = deque(scan for scan in self._waiting if scan.has_callers())
+        # A running scan is not shared: it would miss what the caller has changed just before.
+        equal = next((scan for scan in self._waiting if scan.request == request), None)
+        if equal is not None:
+            equal.callers.append(caller)
+        elif len(self._waiting) < WAITING_MAX:
+            self._waiting.append(_Scan(request, caller))
+            self._job.wake()
+        else:
+            raise TooManyRequests
+
+    def _backlog(self) -> int:
+        return len(self._running) + len(self._waiting)
+
+    def _step(self) -> bool:
+        """Do a step of the scan whose turn it is. Return whether there is more to do."""
+        if self._waiting and len(self._running) < RUNNING_MAX:
+            scan = self._waiting.popleft()
+            scan.compacted_at_start = self._member.state.store.compactor.finished_revision
+            self._running.append(scan)
+        if self._running:
+            scan = self._running.popleft()
+            if scan.has_callers() and self._continue(scan):
+                self._running.append(scan)
+        return self._backlog() > 0
+
+    def _continue(self, scan: _Scan) -> bool:
+        """Do a step of a scan, and pass on its progress or its result. Return whether it continues."""
+        result: UsageReport | Exception
+        try:
+            if scan.reader.step(self._member.state.store):
+                scan.steps += 1
+                if scan.steps % STEPS_PER_PROGRESS == 0:
+                    for caller in scan.callers:
+                        caller.progress(scan.sums.scanned_keys)
+                return True
+            result = scan.sums.finish()
+            result.has_history = True
+            self._describe_database(result.database, scan.compacted_at_start)
+        except BackendError as error:
+            result = error
+        for caller in scan.callers:
+            caller.finish(result)
+        return False
+
+    def _describe_database(self, database: DatabaseUsage, compacted_at_start: int) -> None:
+        state = self._member.state
+        database.member_id = self._member.member_id
+        database.members = len(state.membership)
+        database.revision = state.store.revision
+        database.compact_revision = max(state.store.compact_revision, 0)
+        database.is_compacting = state.store.compact_revision > compacted_at_start
+        database.size_bytes = state.backend.size_bytes
+        database.in_use_bytes = state.backend.size_in_use_bytes
+        database.quota_bytes = state.quota.limit_bytes
+        database.alarms.extend(
+            UsageAlarm(member_id=alarm.memberID, name=name_of(alarm.alarm)) for alarm in state.alarms.list()
+        )

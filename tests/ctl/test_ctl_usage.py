@@ -1,0 +1,105 @@
+"""`etcdpyctl usage` on a full database, on etcdpy and on etcd: its commands end the outage."""
+
+import json
+import shlex
+import signal
+
+import pytest
+
+from etcdpy.client import Client
+from etcdpy.client.errors import NoSpace
+from etcdpy.commandline.parser import parse
+from etcdpy.ctl.main import ROOT, main
+from etcdpy.ctl.usage import connection_flags
+from tests.support.console import PASSWORD, enable_auth
+from tests.support.server import Server
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.cluster
+
+FLAGS = ("--quota-backend-bytes=2000000", "--bcrypt-cost=4")
+
+
+@pytest.fixture
+def ctl(capfd, monkeypatch):
+    """Runs the program in this process. Returns its output, or its errors if it has to fail."""
+    monkeypatch.setattr(signal, "signal", lambda *_: None)
+    monkeypatch.setenv("GRPC_VERBOSITY", "NONE")
+
+    def run(*arguments, code=0):
+        capfd.readouterr()
+        found = main(arguments)
+        output, errors = capfd.readouterr()
+        assert found == code, errors
+        return errors if code else output
+
+    return run
+
+
+def fill(client):
+    for number in range(10):
+        client.put(f"/registry/pods/{number}", bytes(1000))
+    client.put(b"\xff\n", "binary")
+    with pytest.raises(NoSpace):  # noqa: PT012 - the size is known only after a flush
+        for _ in range(2000):
+            client.put("/registry/leases/node", bytes(50_000))
+    client.delete("/registry/pods/0")
+
+
+def end_outage(ctl, server, client):
+    """Fill the database, take the advised steps, and return the reports before and after them."""
+    fill(client)
+    command = (f"--endpoints={server.endpoint}", "usage", "-w", "json")
+    eventually(lambda: "NOSPACE" in ctl(command[0], "alarm", "list"))
+    before = json.loads(ctl(*command))
+    assert [step["action"] for step in before["advice"]] == ["compact", "defragment", "disarm"]
+    for step in before["advice"]:
+        ctl(*shlex.split(step["command"])[1:])
+    client.put("works", "again")
+    after = json.loads(ctl(*command))
+    assert after["advice"] == []
+    assert after["database"]["compact_revision"] == before["database"]["revision"]
+    assert {row["prefix"]: row["keys"] for row in before["prefixes"]} == {
+        "/registry/": 10,
+        "/registry/leases/": 1,
+        "/registry/pods/": 9,
+    }
+    assert before["rewritten_keys"][0]["key"] == before["largest_keys"][0]["key"] == "/registry/leases/node"
+    return before, after
+
+
+def test_a_full_database_of_etcdpy(ctl, candidate, tmp_path):
+    with Server(candidate, tmp_path, FLAGS) as server, Client(server.endpoint) as client:
+        before, after = end_outage(ctl, server, client)
+        assert before["total"]["history_bytes"] > 1_500_000 > 100 > after["total"]["history_bytes"]
+        assert before["notes"] == []
+        command = (f"--endpoints={server.endpoint}", "usage")
+        assert r"\xff\x0a" in ctl(*command, "--keys=20")
+        assert "/registry/leases/" not in ctl(*command, "/registry/pods/", "-w", "table")
+        enable_auth(client)
+        assert "permission denied" in ctl(*command, "/allowed/", f"--user=alice:{PASSWORD}", code=1)
+        assert "user name is empty" in ctl(*command, code=1)
+        assert "Nothing needs to be done." in ctl(*command, f"--user=root:{PASSWORD}")
+
+
+def test_a_full_database_of_etcd(ctl, reference, tmp_path):
+    with Server(reference, tmp_path, FLAGS) as server, Client(server.endpoint) as client:
+        before, _ = end_outage(ctl, server, client)
+        assert before["total"]["history_bytes"] is None
+        assert "only current values" in before["notes"][0]
+        assert "HISTORY" not in ctl(f"--endpoints={server.endpoint}", "usage")
+
+
+def test_invalid_arguments_are_reported_without_a_connection(ctl):
+    assert "one prefix at most" in ctl("usage", "a", "b", code=128)
+    assert "depth must be from 0 to 64" in ctl("usage", "--depth=-1", code=128)
+
+
+def test_advised_commands_have_no_password():
+    words = ["usage", "--user=root:secret", "--password=secret", "--cacert=ca.crt", "--dial-timeout=9s"]
+    flags = connection_flags(parse(ROOT, words).options)
+    assert list(flags) == ["--cacert=ca.crt", "--user=root", "--dial-timeout=9s"]
+
+
+def test_abbreviations_of_user_keep_their_meaning():
+    assert [ROOT.child(word, by_prefix=True).name for word in ("u", "us", "usa")] == ["user", "user", "usage"]
