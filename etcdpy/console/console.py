@@ -10,6 +10,7 @@ from etcdpy.cluster.urls import is_loopback
 from etcdpy.console.activity import INTERVAL_S, Activity
 from etcdpy.console.member_calls import MemberCalls
 from etcdpy.console.pages import find_page
+from etcdpy.console.usage import scan_usage
 from etcdpy.http1.messages import Response
 from etcdpy.http1.responses import JSON, method_not_allowed, not_found, redirect
 from etcdpy.rpc.grpc.errors import Code, RpcError, to_rpc_error
@@ -117,6 +118,8 @@ class Console:
             response = self._show_activity(call)
         elif name == "versions":
             response = self._list_versions(call, *_parse_versions_request(body))
+        elif name == "usage":
+            response = await scan_usage(self._member, request, call, body)
         else:
             raise RpcError(Code.NOT_FOUND, "Not Found")
         return Response(200, json.dumps(response), JSON)

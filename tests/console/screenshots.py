@@ -60,6 +60,7 @@ def take(browser: Browser, url: str, revision: int) -> None:
     """Save each view in both themes."""
     key = "#/keys?key=/services/checkout/database"
     views = {"keys": key, "history": f"{key}&compare={revision}", "cluster": "#/cluster"}
+    views["usage"] = "#/usage?prefix=/services/"
     for theme in ("light", "dark"):
         page = browser.new_page(viewport={"width": 1280, "height": 800}, color_scheme=theme)
         for name, address in views.items():

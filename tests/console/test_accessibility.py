@@ -27,6 +27,7 @@ VIEWS = {
     "#/keys?revision=1": "Back to the current state",
     "#/watch?revision=2": "3 events",
     "#/leases": "1 lease",
+    "#/usage?prefix=/a/": "Most rewritten keys",
     "#/cluster": "The cluster is healthy",
     "#/users": "Read keys that start with /a/",
     "#/users?user=alice": "Read keys that start with /a/",

@@ -68,6 +68,7 @@ RIGHTS = {
     "maintenance/snapshot": PERMITTED,
     "maintenance/status": USERS,
     "maintenance/transfer-leadership": PERMITTED,
+    "usage": PERMITTED,
     "versions": PERMITTED,
     "watch": PERMITTED,
 }
@@ -168,6 +169,11 @@ def use_leases(page: Page) -> None:
     page.get_by_text("No key has this lease").wait_for()
 
 
+def use_usage(page: Page) -> None:
+    """Scan all keys."""
+    page.get_by_role("region", name="Prefixes").wait_for()
+
+
 def use_cluster(page: Page) -> None:
     """Do the maintenance, and disarm the alarm that would stop the changes of the other views."""
     page.evaluate("window.showSaveFilePicker = undefined")
@@ -218,6 +224,7 @@ VIEWS: dict[str, Callable[[Page], None]] = {
     "Keys": use_keys,
     "Watch": use_watch,
     "Leases": use_leases,
+    "Usage": use_usage,
     "Users": use_users,
 }
 

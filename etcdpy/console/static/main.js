@@ -8,6 +8,7 @@ const VIEWS = {
   keys: {title: "Keys", load: () => import("./keys/view.js")},
   watch: {title: "Watch", load: () => import("./watch/view.js")},
   leases: {title: "Leases", load: () => import("./leases/view.js")},
+  usage: {title: "Usage", load: () => import("./usage/view.js")},
   cluster: {title: "Cluster", load: () => import("./cluster/view.js")},
   users: {title: "Users", load: () => import("./users/view.js")},
 };

@@ -1,0 +1,66 @@
+// The view of what fills the database: its size, what frees space, and the prefixes and keys below one prefix.
+
+import {callConsole, encodeBytes} from "../api.js";
+import {fromLabel, keyLabel} from "../bytes.js";
+import {element, field, replaceChildren} from "../dom.js";
+import {link, navigate} from "../location.js";
+import {databaseSummary} from "./database.js";
+import {keyTable, legend, prefixTable} from "./tables.js";
+
+const PREFIXES_MAX = 50;
+const KEYS_MAX = 10;
+
+/** Show the view. Its parameters are `prefix` and `separator`. Each address is scanned anew. */
+export async function show(container, parameters, signal) {
+  const prefix = parameters.prefix ?? "";
+  const separator = parameters.separator || "/";
+  const addressOf = (other) => link("usage", {...parameters, prefix: other});
+  const waiting = element("p", {class: "empty", role: "status"}, "Scanning the keys…");
+  container.append(waiting);
+  const request = {prefix: encodeBytes(prefix), separator: encodeBytes(separator), depth: 1};
+  const report = await callConsole("usage", {...request, prefixes_max: PREFIXES_MAX, keys_max: KEYS_MAX}, signal);
+  signal.throwIfAborted();
+  replaceChildren(
+    container,
+    element(
+      "div",
+      {class: "usage"},
+      databaseSummary(report),
+      element("h2", {class: "path"}, pathLinks(prefix, separator, addressOf)),
+      element("div", {class: "toolbar"}, scanForm(prefix, separator)),
+      legend(),
+      prefixTable(report, prefix, addressOf),
+      keyTable("Largest keys", report.largest_keys),
+      keyTable("Most rewritten keys", report.rewritten_keys),
+      report.notes.map((note) => element("p", {class: "hint"}, note)),
+    ),
+  );
+}
+
+/** Return the levels of a prefix. All but the last are links. */
+function pathLinks(prefix, separator, addressOf) {
+  const parts = [prefix ? element("a", {href: addressOf("")}, "All keys") : "All keys"];
+  for (let start = 0; start < prefix.length; ) {
+    const found = prefix.indexOf(separator, start + 1);
+    const end = found < 0 ? prefix.length : found + separator.length;
+    const label = keyLabel(prefix.slice(start, end));
+    parts.push(end < prefix.length ? element("a", {href: addressOf(prefix.slice(0, end))}, label) : element("span", {}, label));
+    start = end;
+  }
+  return parts;
+}
+
+function scanForm(prefix, separator) {
+  function submit(event) {
+    event.preventDefault();
+    const fields = Object.fromEntries(new FormData(event.target));
+    navigate("usage", {prefix: fromLabel(fields.prefix), separator: fields.separator === "/" ? "" : fromLabel(fields.separator)});
+  }
+  return element(
+    "form",
+    {class: "toolbar", onsubmit: submit},
+    field("Prefix", {name: "prefix", value: keyLabel(prefix)}),
+    field("Separator", {name: "separator", value: keyLabel(separator), size: "4", required: true}),
+    element("button", {type: "submit"}, "Scan"),
+  );
+}

@@ -1,0 +1,43 @@
+"""Runs the Usage service for the console, which is not part of etcd's JSON gateway."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from etcdpy.proto.usage_pb2 import UsageRequest, UsageResponse
+from etcdpy.rpc.grpc.errors import Code, RpcError
+from etcdpy.rpc.http.gateway import HALF_CLOSED_SECONDS
+from etcdpy.rpc.http.gateway_json import MalformedJson, decode
+from etcdpy.rpc.services.usage import Usage
+from etcdpy.usage.json_report import report_json
+
+if TYPE_CHECKING:
+    from etcdpy.http1.messages import Request
+    from etcdpy.rpc.grpc.member_view import MemberView
+    from etcdpy.rpc.http.gateway_call import GatewayCall
+
+
+async def scan_usage(
+    member: MemberView, request: Request, call: GatewayCall, body: bytes
+) -> dict[str, object]:
+    """Return the report for a UsageRequest in JSON. The scan ends if the browser leaves. Raises RpcError."""
+    message = UsageRequest()
+    try:
+        decode(body, message)
+    except MalformedJson as error:
+        raise RpcError(Code.INVALID_ARGUMENT, f"invalid request: {error}") from None
+    loop = asyncio.get_running_loop()
+    request.on_half_close = lambda: loop.call_later(HALF_CLOSED_SECONDS, call.cancel)
+    try:
+        Usage(member).scan(call, message.SerializeToString())
+        while not call.closed:
+            await call.wait_for_output()
+    finally:
+        call.cancel()
+    if call.status.code is not Code.OK:
+        raise call.status
+    report = UsageResponse.FromString(call.take_messages()[-1]).report
+    endpoint = f"{'https' if request.is_secure else 'http'}://{request.host}"
+    user = ["--user=root"] if member.state.auth.is_enabled else []
+    return report_json(report, ["etcdpyctl", f"--endpoints={endpoint}", *user])

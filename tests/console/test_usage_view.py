@@ -1,0 +1,26 @@
+"""The view of what fills the database: bars that are opened prefix by prefix."""
+
+from tests.support.console import expect
+
+
+def test_prefixes_are_opened_down_to_a_key(console, etcd_client):
+    for _ in range(3):
+        etcd_client.put("/registry/leases/node", bytes(1000))
+    etcd_client.put("/registry/pods/a", bytes(1000))
+    etcd_client.put("user:1", "")
+    console.get_by_role("link", name="Usage").click()
+    prefixes = console.get_by_role("region", name="Prefixes")
+    expect(prefixes.get_by_role("row", name="Other keys")).to_be_visible()
+    prefixes.get_by_role("link", name="/registry/").click()
+    leases = prefixes.get_by_role("row", name="/registry/leases/")
+    expect(leases.get_by_role("cell").nth(4)).to_have_text("3")
+    live, history = (leases.locator(part).bounding_box()["width"] for part in (".live", ".old"))
+    assert round(history / live) == 2
+
+    console.get_by_role("link", name="All keys").click()
+    expect(prefixes.get_by_role("row", name="Other keys")).to_be_visible()
+    console.get_by_label("Separator").fill(":")
+    console.get_by_role("button", name="Scan").click()
+    prefixes.get_by_role("link", name="user:").click()
+    console.get_by_role("link", name="user:1").click()
+    expect(console.get_by_role("region", name="Selected key")).to_contain_text("user:1")
