@@ -52,7 +52,7 @@ def advise(report: UsageReport) -> list[Step]:
     if not database.HasField("quota_bytes"):
         quota = database.size_bytes if database.member_id in alarms else QUOTA_BYTES_DEFAULT
     is_short = 0 < FULL_SHARE * quota <= database.size_bytes
-    if is_short:
+    if is_short or database.is_volume_full:
         least_bytes = URGENT_SHARE * database.size_bytes
     else:
         least_bytes = max(WORTHWHILE_SHARE * database.size_bytes, WORTHWHILE_BYTES)
@@ -65,8 +65,14 @@ def advise(report: UsageReport) -> list[Step]:
     elif not report.has_history and not report.prefixes[0].prefix:
         # etcd counts a page as in use even if a compaction has left only a quarter of it.
         needed_bytes = min(needed_bytes, 3 * _live_bytes(report) + WORTHWHILE_BYTES)
-    if steps or database.size_bytes - needed_bytes > least_bytes:
-        steps += _defragmentation(report, needed_bytes)
+    needs_defragmentation = bool(steps) or database.size_bytes - needed_bytes > least_bytes
+    if database.is_volume_full or (needs_defragmentation and not _has_room_for_copy(database, needed_bytes)):
+        text = (
+            "Free space on the member's volume, or enlarge it. Writes and a defragmentation need room there."
+        )
+        steps.append(Step("enlarge-volume", text))
+    if needs_defragmentation:
+        steps.append(_defragmentation(report, needed_bytes))
     if is_short and needed_bytes >= FULL_SHARE * quota:
         steps.append(_more_space(report, quota))
     if alarms:
@@ -128,19 +134,21 @@ def _compaction(report: UsageReport, history_bytes: int) -> Step:
     return Step("compact", text, arguments, history_bytes if report.has_history else 0)
 
 
-def _defragmentation(report: UsageReport, needed_bytes: int) -> Iterator[Step]:
-    database = report.database
+def _has_room_for_copy(database: DatabaseUsage, needed_bytes: int) -> bool:
+    """Return whether the new file of a defragmentation fits beside the old one, or that is unknown."""
     copy_bytes = needed_bytes * max(database.file_bytes, database.size_bytes) // database.size_bytes
-    if database.HasField("volume_free_bytes") and database.volume_free_bytes < copy_bytes:
-        text = (
-            "Make room on the member's volume: it has too little for the copy that a defragmentation writes."
-        )
-        yield Step("enlarge-volume", text)
+    return not database.HasField("volume_free_bytes") or database.volume_free_bytes >= copy_bytes
+
+
+def _defragmentation(report: UsageReport, needed_bytes: int) -> Step:
+    database = report.database
     text = "Defragment, because free pages count towards the quota."
     if not report.has_history or database.members > 1:
         text += " A member that runs etcd serves no requests meanwhile."
     arguments = (LONG_TIMEOUT, "defrag", *(("--cluster",) if database.members > 1 else ()))
-    yield Step("defragment", text, arguments, database.size_bytes - needed_bytes if report.has_history else 0)
+    return Step(
+        "defragment", text, arguments, database.size_bytes - needed_bytes if report.has_history else 0
+    )
 
 
 def _more_space(report: UsageReport, quota: int) -> Step:

@@ -73,6 +73,7 @@ def test_a_full_database_of_etcdpy(ctl, candidate, tmp_path):
         before, after = end_outage(ctl, server, client)
         assert before["total"]["history_bytes"] > 1_500_000 > 100 > after["total"]["history_bytes"]
         assert before["notes"] == []
+        assert min(before["database"]["file_bytes"], before["database"]["volume_free_bytes"]) > 1_500_000
         command = (f"--endpoints={server.endpoint}", "usage")
         assert r"\xff\x0a" in ctl(*command, "--keys=20")
         assert "/registry/leases/" not in ctl(*command, "/registry/pods/", "-w", "table")

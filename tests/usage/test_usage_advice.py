@@ -38,7 +38,11 @@ STATES = {
     "defragmented": (report(10, alarms=[OWN]), "disarm"),
     "full of keys": (report(99, 1, alarms=[OWN]), "raise-quota disarm"),
     "too little history": (report(90, 10, alarms=[OWN]), "compact defragment raise-quota disarm"),
-    "full volume": (report(10, 0, 90, volume_free_bytes=MB), "enlarge-volume defragment"),
+    "full volume": (
+        report(10, 1, is_volume_full=True, alarms=[OWN]),
+        "compact enlarge-volume defragment disarm",
+    ),
+    "no room for a copy": (report(10, 0, 90, volume_free_bytes=MB), "enlarge-volume defragment"),
     "another member is full": (report(10, alarms=[OTHER]), "check-members disarm"),
     "corrupt": (report(10, alarms=[OWN, CORRUPT]), "check-alarms"),
     "compacting": (report(99, is_compacting=True), "scan-again"),

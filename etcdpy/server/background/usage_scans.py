@@ -6,13 +6,16 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.backend import BackendError
+from etcdpy.backend.volume import volume_of
 from etcdpy.mvcc.usage_scan import UsageScan
 from etcdpy.proto.usage_pb2 import UsageAlarm
 from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.errors import TooManyRequests
+from etcdpy.server.startup.bootstrap import layout
 from etcdpy.usage.sums import UsageSums
 
 if TYPE_CHECKING:
+    from etcdpy.backend.volume import Volume
     from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest
     from etcdpy.server.member import Member
 
@@ -21,6 +24,10 @@ RUNNING_MAX: Final = 4
 # Scans that wait for their start. Callers with equal requests share one.
 WAITING_MAX: Final = 64
 STEPS_PER_PROGRESS: Final = 256
+# A volume is nearly full with less free space than this share, or than a segment of the log and a reserve.
+FREE_SHARE_MIN: Final = 0.05
+FREE_BYTES_MIN: Final = 80 << 20
+FREE_BYTES_PLENTY: Final = 1 << 30
 
 
 class UsageCaller(Protocol):
@@ -117,9 +124,22 @@ class UsageScans:
         database.revision = state.store.revision
         database.compact_revision = max(state.store.compact_revision, 0)
         database.is_compacting = state.store.compact_revision > compacted_at_start
-        database.size_bytes = state.backend.size_bytes
-        database.in_use_bytes = state.backend.size_in_use_bytes
+        database.size_bytes = state.backend.quota_bytes
+        database.in_use_bytes = state.backend.live_bytes
+        database.file_bytes = state.backend.size_bytes
+        where = layout(self._member.config)
+        data, log = volume_of(where.snap_dir), volume_of(where.wal_dir)
+        if data is not None:
+            database.volume_free_bytes = data.available_bytes
+        database.is_volume_full = _is_full(data) or _is_full(log)
         database.quota_bytes = state.quota.limit_bytes
         database.alarms.extend(
             UsageAlarm(member_id=alarm.memberID, name=name_of(alarm.alarm)) for alarm in state.alarms.list()
         )
+
+
+def _is_full(volume: Volume | None) -> bool:
+    if volume is None:
+        return False
+    needed = min(max(FREE_SHARE_MIN * volume.size_bytes, FREE_BYTES_MIN), FREE_BYTES_PLENTY)
+    return volume.available_bytes < needed
