@@ -21,7 +21,7 @@ from typing import Any, Final, Self
 
 import lmdb
 
-from etcdpy.backend.batch import MISSING, Batch
+from etcdpy.backend.batch import Batch
 from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
 from etcdpy.backend.committer import Committer, Done, Job, call_all, ignore, put_rows, write_batch
 from etcdpy.backend.defragment import Copy
@@ -38,6 +38,7 @@ from etcdpy.backend.file_size import estimate_defragmented, estimate_growth
 from etcdpy.backend.long_keys import CHUNK, Row, put_long
 from etcdpy.backend.metrics import BackendMetrics
 from etcdpy.backend.reader import AFTER, PIECE_ROWS_MAX, Reader
+from etcdpy.backend.shelves import MISSING
 from etcdpy.backend.volume import Spare
 
 # A write to a random key of a large store costs one or two pages, and fewer in a larger batch. Therefore the

@@ -23,13 +23,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
-from etcdpy.backend.batch import Changes
 from etcdpy.backend.buckets import Bucket
 from etcdpy.backend.committer import put_rows, sort_keys
 from etcdpy.backend.environment import Database, remove_file, replace_file
 from etcdpy.backend.errors import BackendError, BackendFull, translate
 from etcdpy.backend.file_size import row_bytes
 from etcdpy.backend.long_keys import CHUNK, rows_of
+from etcdpy.backend.shelves import Changes
 from etcdpy.backend.volume import volume_of
 from etcdpy.fsync import sync_path
 from etcdpy.proto.sizes import human_bytes

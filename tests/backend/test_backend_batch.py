@@ -5,7 +5,8 @@ import random
 import pytest
 
 from etcdpy.backend import Backend, Bucket
-from etcdpy.backend.batch import BLOCK_KEYS_MAX, MISSING, UNSHELVED_KEYS_MAX, Overlay
+from etcdpy.backend.batch import BLOCK_KEYS_MAX, UNSHELVED_KEYS_MAX, Overlay
+from etcdpy.backend.shelves import MISSING
 from tests.support.waiting import eventually
 
 

@@ -1,0 +1,77 @@
+"""Keeps the changes of a large entry without any object that grows with it.
+
+A dict that grows copies all its items at once, and the garbage collector visits all items of new lists. For a
+million keys, either takes more than 100 ms. So the changes are in small dicts, which the collector leaves
+out because they contain only bytes. Each has a part of the key space, and is sorted when a scan reads it.
+"""
+
+from bisect import bisect_left, bisect_right
+from typing import Final
+
+SHELF_KEYS_MAX: Final = 1024
+
+# Default of look-ups. It is compared by identity, because None is a stored value.
+MISSING: Final = bytes(bytearray(b"missing"))
+
+Changes = dict[bytes, bytes | None]
+
+
+class Shelves:
+    """Changes of one bucket.
+
+    Attributes:
+        parts: the shelves, in the order of their keys.
+    """
+
+    def __init__(self) -> None:
+        self.parts: list[Changes] = [{}]
+        self._starts: list[bytes] = []  # the first key of each shelf but the first
+        self._sorted_number = -1
+        self._sorted: list[bytes] = []
+
+    def add(self, changes: Changes) -> None:
+        """Add newer changes."""
+        keys, starts = sorted(changes), self._starts
+        self._sorted_number, high = -1, len(keys)
+        while high:  # the last shelf first, so that it may be split
+            number = bisect_right(starts, keys[high - 1])
+            low = bisect_left(keys, starts[number - 1], 0, high) if number else 0
+            shelf = self.parts[number]
+            for key in keys[low:high]:
+                shelf[key] = changes[key]
+            if len(shelf) > SHELF_KEYS_MAX:
+                self._split(number)
+            high = low
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the new value of a key, None if it is deleted, or `MISSING` if it has not changed."""
+        return self.parts[bisect_right(self._starts, key)].get(key, MISSING)
+
+    def keys(self, start: bytes, end: bytes | None, limit: int) -> list[bytes]:
+        """Return the first `limit` (0: all) keys in [start, end) in order."""
+        starts, number = self._starts, bisect_right(self._starts, start)
+        found = between(self._sorted_keys(number), start, end, limit)
+        while number < len(starts) and (end is None or starts[number] < end) and not 0 < limit <= len(found):
+            number += 1
+            found += between(self._sorted_keys(number), b"", end, limit - len(found) if limit else 0)
+        return found
+
+    def _sorted_keys(self, number: int) -> list[bytes]:
+        if number != self._sorted_number:
+            self._sorted_number, self._sorted = number, sorted(self.parts[number])
+        return self._sorted
+
+    def _split(self, number: int) -> None:
+        shelf, size = self.parts[number], SHELF_KEYS_MAX // 2
+        keys = sorted(shelf)
+        self.parts[number : number + 1] = [
+            {key: shelf[key] for key in keys[at : at + size]} for at in range(0, len(keys), size)
+        ]
+        self._starts[number:number] = keys[size::size]
+
+
+def between(keys: list[bytes], start: bytes, end: bytes | None, limit: int) -> list[bytes]:
+    """Return the first `limit` (0: all) of the sorted keys that are in [start, end)."""
+    low = bisect_left(keys, start) if start else 0
+    high = len(keys) if end is None else bisect_left(keys, end, low)
+    return keys[low : min(high, low + limit) if limit else high]
