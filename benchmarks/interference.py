@@ -137,7 +137,9 @@ def main() -> int:
         return 0
     result: dict[str, object] = {"machine": machine(), "keys": KEYS, "rate": options.rate}
     for kind in kinds:
-        server = Server(kind, options.directory / kind.name, FLAGS, ready_seconds_max=READY_SECONDS_MAX)
+        # An automatic defragmentation would start during the measurement.
+        flags = (*FLAGS, "--auto-maintenance=false") if kind.name == "etcdpy" else FLAGS
+        server = Server(kind, options.directory / kind.name, flags, ready_seconds_max=READY_SECONDS_MAX)
         result[kind.name] = measure(server, options.rate)
         print(json.dumps({kind.name: result[kind.name]}), file=sys.stderr, flush=True)
     report(result, options.save)
