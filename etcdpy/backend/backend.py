@@ -364,7 +364,7 @@ class Backend:
         """
         if self._flushing or self.failure is not None:
             return False
-        operations = self._open.operations
+        operations = sum(map(len, self._open_values)) + self._open.shelved  # `operations`, without a call
         since = now - self._flushed_at
         if operations >= self.batch_operations_max and since >= self._pause_s:
             self._flushed_at = now
