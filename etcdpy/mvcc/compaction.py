@@ -166,9 +166,9 @@ class Compaction:
     def _find_survivor(self) -> Iterator[bool]:
         """Note for the hash whether anything is left up to the compacted revision."""
         for rows in record_pages(self._backend, b"", self._end, self._rows_max):
-            for record, _ in rows:
+            for record, data in rows:
                 self._hash.leaves_records = True
-                if not is_tombstone(record):
+                if data and not is_tombstone(record):  # the record by which a restore bumps is empty
                     self._hash.leaves_keys = True
                     return
             yield True

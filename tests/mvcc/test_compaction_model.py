@@ -258,3 +258,22 @@ def test_a_compaction_waits_for_the_hash_of_the_one_before(history: History) -> 
     job.close()
     assert job.result == expected
     history.finish()
+
+
+def test_a_compaction_that_leaves_only_the_record_of_a_bump_is_not_compared(tmp_path):
+    """Its hash differs from that of a member that has not compacted yet."""
+    backend = Backend.open(tmp_path / "db", sync=False)
+    txn = Store(backend).begin()
+    txn.put(b"a", b"v")
+    txn.end()
+    backend.put(Bucket.KEY, encode_revision(100), b"")
+    backend.put(Bucket.META, SCHEDULED, encode_revision(100))
+    store = Store(backend)
+    txn = store.begin()
+    txn.delete_range(b"a")
+    txn.end()
+    store.compact(101)
+    while store.compactor.step():
+        pass
+    assert 101 not in store.compactor.hashes.comparable_revisions
+    backend.close()
