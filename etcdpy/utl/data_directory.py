@@ -50,8 +50,9 @@ def create_data_directory(layout: Layout) -> Iterator[Layout]:
     Raises:
         CommandError: the directory is not empty, or a file cannot be written.
     """
-    _require_absent(layout)
     staging_dir = layout.data_dir / STAGING_NAME
+    was_unfinished = staging_dir.is_dir()
+    _require_absent(layout)
     is_wal_inside = layout.wal_dir == layout.data_dir / MEMBER_DIRECTORY / "wal"
     wal_parent = staging_dir / MEMBER_DIRECTORY if is_wal_inside else layout.wal_dir / STAGING_NAME
     staging = Layout(staging_dir, wal_parent / "wal")
@@ -71,6 +72,9 @@ def create_data_directory(layout: Layout) -> Iterator[Layout]:
             (staging_dir / MEMBER_DIRECTORY).rename(layout.data_dir / MEMBER_DIRECTORY)
         except BaseException as error:
             _remove_directories(created)
+            if was_unfinished:  # otherwise a member would start without data
+                with suppress(OSError):
+                    staging_dir.mkdir()
             if isinstance(error, OSError) and error.filename is None and error.strerror:
                 raise CommandError(f"write {layout.data_dir}: {error.strerror.lower()}") from error
             raise

@@ -98,6 +98,15 @@ def test_no_member_starts_on_what_kill_9_leaves(utl):
         assert [path.name for path in data.iterdir()] == ["member"]
 
 
+def test_a_failed_retry_leaves_the_directory_unfinished(utl):
+    data = utl.directory / "data"
+    (data / STAGING_NAME).mkdir(parents=True)
+    (utl.directory / "file").write_bytes(b"")
+    assert utl.run("snapshot", "restore", "file", f"--data-dir={data}").code == 1
+    with pytest.raises(DataDirectoryError, match="has not finished"):
+        lock_data_directory(resolve_layout(str(data), ""))
+
+
 def test_full_disk_while_unpacking_leaves_no_directory(utl):
     (utl.directory / "file").write_bytes(gzip.compress(sample_snapshot()))
     done = utl.run_in_subprocess(
