@@ -17,6 +17,10 @@ class TruncatedFile(CorruptFile):
     """The file is shorter than the database in it."""
 
 
+class KeyTooLong(BoltError):
+    """A key is longer than bbolt allows."""
+
+
 class NoSuchBucket(BoltError):
     """The database has no bucket of this name."""
 

@@ -22,6 +22,7 @@ from operator import add, lt, sub
 from struct import pack
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from etcdpy.bolt.errors import KeyTooLong
 from etcdpy.bolt.page import (
     BRANCH,
     BRANCH_ELEMENT,
@@ -319,7 +320,10 @@ def _encode_elements(
     keys, count = parts[::2], cuts[-1]
     assert all(map(lt, [b"", *keys], keys)), f"a key after {keys[0]!r} is empty or out of order"
     sizes = list(map(len, parts[: 2 * count]))
-    assert max(sizes[::2], default=0) <= KEY_BYTES_MAX, f"a key of {max(sizes[::2])} bytes"
+    if (longest := max(sizes[::2], default=0)) > KEY_BYTES_MAX:
+        raise KeyTooLong(
+            f"a name of {longest} bytes does not fit into etcd's format ({KEY_BYTES_MAX} at most)"
+        )
     assert offsets[count] <= VALUE_BYTES_MAX, f"{offsets[count]} bytes at once"
     # In the leaf [start, end), end - i elements and i - start records lie between element i and its key.
     # The shift is the part of that distance which does not depend on i.

@@ -85,6 +85,14 @@ async def paused_compaction_of(server, client, **kind):
 
 
 @with_member
+async def test_a_name_that_bbolt_cannot_store_fails_only_the_snapshot(server, client):
+    server.member.state.backend.put(Bucket.AUTH_ROLES, b"r" * 40_000, b"")
+    with pytest.raises(SnapshotAborted, match="40000 bytes"):
+        await open_snapshot(server)
+    await client.put("still", "serving")
+
+
+@with_member
 async def test_a_snapshot_has_the_state_of_its_start_whatever_happens_later(server, client):
     await settle(server)
     state = server.member.state

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from etcdpy.bolt.errors import KeyTooLong
 from etcdpy.server.errors import Stopped, TooManyRequests
 from etcdpy.server.snapshots.contents import describe
 from etcdpy.server.snapshots.paused_compaction import IDLE_S_MAX, PausedCompaction
@@ -129,8 +130,12 @@ class SnapshotSender:
             return False
         snapshot = preparation.snapshot
         snapshot.note_progress()
-        for _ in preparation.steps:
-            return True
+        try:
+            for _ in preparation.steps:
+                return True
+        except KeyTooLong as error:  # the name of a user or role
+            self._abort(snapshot, str(error))
+            return False
         preparation.steps = None
         if not snapshot.is_for_followers:
             self._end(preparation, None)
