@@ -302,7 +302,14 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
 
 
 # Bugs that few seeds find: a seed that does. The search starts there, to be quick.
-FIRST_SEEDS = {"elect_early_without_longer_leases": 28, "forward_revocations": 132, "skip_term_check": 30}
+FIRST_SEEDS = {
+    "commit_old_term_by_counting": 5,
+    "elect_early_without_longer_leases": 28,
+    "flush_half_an_entry": 18,
+    "forward_revocations": 132,
+    "read_before_applied": 5,
+    "skip_term_check": 34,
+}
 
 
 def seeds_until_found(name: str, seeds_max: int = SEEDS_MAX, turns: int = TURNS) -> tuple[int, str]:
