@@ -97,6 +97,9 @@ class Replay:
         path = route.request.url.partition(self._address)[2]
         body = route.request.post_data or ""
         method = re.sub("^/(v3|console(/members/[0-9]+)?)/", "", path)
+        if "auth/disable" in self.methods:  # the page reloads its lists, which everybody may read now
+            route.continue_()
+            return
         self.methods.add(method)
         right = RIGHTS.get(method, "nobody, because it is not in the table")
         if right == PERMITTED and is_free(json.loads(body)):
