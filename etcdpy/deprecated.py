@@ -1,7 +1,7 @@
 """Python names of earlier releases. They still work, and each use causes a DeprecationWarning.
 
 `ALIASES` lists all of them. A module with a row there ends with `add_aliases(__name__)`. The aliases are
-added at run time, so type checkers and editors do not offer them. `docs/upgrading.md` lists them for users.
+added at run time, so type checkers and editors do not offer them. `docs/operate/upgrade.md` lists them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Client library for etcd: `Client` for threads, `AsyncClient` for asyncio. See `docs/client.md`.
+"""Client library for etcd: `Client` for threads, `AsyncClient` for asyncio. See `docs/program/client.md`.
 
 It does not use the server's code and works with every etcd from 3.4 on.
 

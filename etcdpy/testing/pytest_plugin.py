@@ -1,7 +1,7 @@
 """pytest fixtures for projects that use etcd: `etcd`, `etcd_client`, `etcd_cluster`, `etcd_servers`.
 
 pytest loads this module in every run of every project where the package is installed, so it imports only
-pytest. Everything else is imported when a test uses a fixture. See `docs/testing-with-etcdpy.md`.
+pytest. Everything else is imported when a test uses a fixture. See `docs/program/fixtures.md`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Runs the examples in `docs/client.md` (on etcd and etcdpy) and in the docstrings of the client."""
+"""Runs the examples in `docs/program/client.md` (on etcd and etcdpy) and in the docstrings of the client."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.servers import Etcd
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "client.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "program" / "client.md"
 
 
 def test_examples_of_the_page_run(either_server: Etcd) -> None:

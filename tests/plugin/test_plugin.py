@@ -90,8 +90,8 @@ def test_package_declares_the_plugin() -> None:
     ("page", "count_min"),
     [
         ("README.md", 1),
-        ("docs/testing-with-etcdpy.md", 9),
-        pytest.param("docs/network-faults.md", 4, marks=needs_namespaces),
+        ("docs/program/fixtures.md", 9),
+        pytest.param("docs/program/network-faults.md", 4, marks=needs_namespaces),
     ],
 )
 def test_examples_of_the_documentation_pass(

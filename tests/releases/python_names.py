@@ -1,6 +1,6 @@
 """The public Python names of the installed etcdpy, and the rule for compatible signatures.
 
-This module defines what `docs/upgrading.md` calls public in Python.
+This module defines what `docs/operate/upgrade.md` calls public in Python.
 """
 
 from __future__ import annotations

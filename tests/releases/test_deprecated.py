@@ -31,7 +31,7 @@ from tests.support.scrape import scrape
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-UPGRADING = Path(__file__).resolve().parents[2] / "docs" / "upgrading.md"
+UPGRADING = Path(__file__).resolve().parents[2] / "docs" / "operate" / "upgrade.md"
 LISTED = "-A INPUT -s 10.0.0.1/32 -c 3 180 -j DROP"
 
 

@@ -4,7 +4,7 @@ A `Firewall` changes one table: its chains and their `Rule`s. A `Partition` sepa
 in one direction or in both, and loses or delays their packets.
 
 Members on one machine share an address, so a firewall cannot distinguish them. `etcdpy.testing.namespaces`
-gives each its own network. See `docs/network-faults.md`.
+gives each its own network. See `docs/program/network-faults.md`.
 """
 
 from etcdpy.deprecated import add_aliases
