@@ -25,7 +25,7 @@ from etcdpy.config.sources import (
     load,
 )
 from etcdpy.config.value_types import ConfigError
-from etcdpy.logs.logger import Level, Logger, open_logger
+from etcdpy.logs.logger import Logger, open_logger
 from etcdpy.logs.outputs import BadLogSetting
 
 if TYPE_CHECKING:
@@ -102,7 +102,7 @@ def open_log(config: Config) -> Logger:
 
 def log_start(log: Logger, arguments: Sequence[str], messages: Sequence[DeferredLog]) -> None:
     """Log the messages from reading the settings, then the command line."""
-    writers = {Level.INFO: log.info, Level.WARN: log.warn}
+    writers = {"info": log.info, "warn": log.warn}
     for message in messages:
         writers[message.level](message.message, **message.fields)
     log.info("Running: ", args=[sys.argv[0], *hide_secrets(arguments)])

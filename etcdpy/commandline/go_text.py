@@ -1,6 +1,6 @@
-"""Parses and prints numbers, quoted strings, durations and JSON in the formats of Go's standard library.
+"""Parses and prints numbers, quoted strings and JSON in the formats of Go's standard library.
 
-etcdctl prints values with Go's `fmt`, `strconv`, `time` and `encoding/json`, and reports invalid numbers with
+etcdctl prints values with Go's `fmt`, `strconv` and `encoding/json`, and reports invalid numbers with
 their error messages. Keys and values are bytes that need not be valid UTF-8; in text, invalid bytes are
 represented by surrogates (Python's `surrogateescape`).
 """
@@ -11,6 +11,8 @@ import base64
 import re
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
+
+from etcdpy.durations import duration_text, parse_duration
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -31,16 +33,6 @@ __all__ = [
 
 INT_MAX: Final = 2**63 - 1
 UINT_MAX: Final = 2**64 - 1
-NANOSECONDS: Final = {
-    "ns": 1,
-    "us": 10**3,
-    "µs": 10**3,
-    "μs": 10**3,
-    "ms": 10**6,
-    "s": 10**9,
-    "m": 60 * 10**9,
-    "h": 3600 * 10**9,
-}
 ESCAPES: Final = {
     "\a": r"\a",
     "\b": r"\b",
@@ -56,7 +48,6 @@ UNESCAPES: Final = {escape[1]: letter for letter, escape in ESCAPES.items()}
 DELETE: Final = 0x7F
 # Surrogates that represent bytes that are not valid UTF-8.
 INVALID_BYTES: Final = range(0xDC80, 0xDD00)
-DURATION: Final = re.compile(r"([0-9]*)(?:\.([0-9]*))?(ns|us|µs|μs|ms|s|m|h)")
 # What Go's `strings` and `fmt` call space. Python's `strip` and `split` also take U+001C to U+001F.
 SPACES: Final = "\t\n\v\f\r \x85\xa0\u1680\u2028\u2029\u202f\u205f\u3000" + "".join(
     map(chr, range(0x2000, 0x200B))
@@ -96,61 +87,6 @@ def _parse(text: str, base: int, function: str, lowest: int, highest: int) -> in
     if not lowest <= number <= highest:
         raise ValueError(f"{context}: value out of range")
     return number
-
-
-def parse_duration(text: str) -> float:
-    """Return the seconds of a duration such as `1m30s`.
-
-    Raises ValueError with the message of `time.ParseDuration`.
-    """
-    sign = -1 if text.startswith("-") else 1
-    rest = text[1:] if text[:1] in ("-", "+") else text
-    if rest == "0":
-        return 0.0
-    total, position = 0, 0
-    while position < len(rest):
-        found = DURATION.match(rest, position)
-        if found is None or not (found[1] or found[2]):
-            number = re.match(r"[0-9]*\.?[0-9]*", rest[position:])
-            assert number is not None
-            unit = re.match(r"[^0-9.]*", rest[position + number.end() :])
-            assert unit is not None
-            if not number[0].strip("."):
-                raise ValueError(f"time: invalid duration {quote(text)}")
-            if not unit[0]:
-                raise ValueError(f"time: missing unit in duration {quote(text)}")
-            raise ValueError(f"time: unknown unit {quote(unit[0])} in duration {quote(text)}")
-        scale = NANOSECONDS[found[3]]
-        fraction = found[2] or ""
-        total += int(found[1] or "0") * scale + int(fraction or "0") * scale // 10 ** len(fraction)
-        position = found.end()
-    if not rest or total > INT_MAX:
-        raise ValueError(f"time: invalid duration {quote(text)}")
-    return sign * total / 1e9
-
-
-def duration_text(seconds: float) -> str:
-    """Format a duration as Go's `time.Duration` does: `1.5ms`, `2m3s`."""
-    nanoseconds = abs(round(seconds * 1e9))
-    sign = "-" if seconds < 0 else ""
-    if nanoseconds == 0:
-        return "0s"
-    for unit, scale in (("ns", 1), ("µs", 10**3), ("ms", 10**6)):
-        if nanoseconds < scale * 1000:
-            return f"{sign}{_decimal(nanoseconds, scale)}{unit}"
-    minutes, rest = divmod(nanoseconds, 60 * 10**9)
-    hours, minutes = divmod(minutes, 60)
-    text = f"{_decimal(rest, 10**9)}s"
-    if hours or minutes:
-        text = f"{minutes}m{text}"
-    return f"{sign}{hours}h{text}" if hours else f"{sign}{text}"
-
-
-def _decimal(number: int, scale: int) -> str:
-    """Return `number / scale` as a decimal without trailing zeros. `scale` is a power of ten."""
-    whole, rest = divmod(number, scale)
-    digits = f"{rest:0{len(str(scale)) - 1}}".rstrip("0") if rest else ""
-    return f"{whole}.{digits}" if digits else str(whole)
 
 
 def quote(text: bytes | str) -> str:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.commandline.go_text import duration_text
 from etcdpy.commandline.parser import Command, Flag, Seconds, help_command, help_flag
+from etcdpy.durations import duration_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -10,7 +10,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commandline.go_text import parse_duration, parse_int, parse_uint
+from etcdpy.commandline.go_text import parse_int, parse_uint
+from etcdpy.durations import parse_duration
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

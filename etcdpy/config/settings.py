@@ -32,8 +32,9 @@ from etcdpy.config.flags import (
     TracingFlags,
     UnsafeFlags,
 )
-from etcdpy.config.value_types import BadValue, ConfigError, parse_duration
+from etcdpy.config.value_types import ConfigError
 from etcdpy.deprecated import add_aliases
+from etcdpy.durations import parse_duration
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -142,11 +143,8 @@ class Config(
             return int(text) * (HOUR_S if self.auto_compaction_mode == "periodic" else 1)
         try:
             return parse_duration(text)
-        except BadValue:
-            reason = f'invalid duration "{text}"'
-            if text.removeprefix("-").replace(".", "", 1).isdigit():
-                reason = f'missing unit in duration "{text}"'
-            raise ConfigError(f"error parsing CompactionRetention: time: {reason}") from None
+        except ValueError as error:
+            raise ConfigError(f"error parsing CompactionRetention: {error}") from None
 
     def create_tokens(self) -> Tokens:
         """Create the provider of auth tokens. Reads the key files of JWT.

@@ -8,7 +8,7 @@ known, so log messages are collected as `DeferredLog`.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from etcdpy.config import removed_flags
 from etcdpy.config.flags import (
@@ -20,7 +20,6 @@ from etcdpy.config.flags import (
 )
 from etcdpy.config.settings import Config
 from etcdpy.config.value_types import BOOL, STRING, BadValue, ConfigError, ValueType
-from etcdpy.logs.logger import Level
 from etcdpy.redaction import hide_in_arguments, hide_in_setting, looks_secret
 
 if TYPE_CHECKING:
@@ -64,7 +63,7 @@ class ShadowedVariable(ConfigError):
 class DeferredLog:
     """A log message that is written when there is a logger."""
 
-    level: Level
+    level: Literal["info", "warn"]
     message: str
     fields: Mapping[str, object]
 
@@ -91,7 +90,7 @@ def load(
         values = read_file(path)
         messages.append(
             DeferredLog(
-                Level.INFO,
+                "info",
                 "loaded server configuration, other configuration command line flags and environment "
                 "variables will be ignored if provided",
                 {"path": path},
@@ -102,7 +101,7 @@ def load(
         values.pop(CONFIG_FILE, None)
     explicit = frozenset(values)
     values, warnings = removed_flags.replace_removed(values)
-    messages.extend(DeferredLog(Level.WARN, warning, {}) for warning in warnings)
+    messages.extend(DeferredLog("warn", warning, {}) for warning in warnings)
     if path and values.get("initial-cluster-state") == "":
         del values["initial-cluster-state"]
     if any(values.get(name) for name in DISCOVERY_FLAGS):
@@ -206,7 +205,7 @@ def from_environment(
     special = environment.pop(VERSION_VARIABLE, "")
     if special:
         fields = {"key": VERSION_VARIABLE, "value": special}
-        messages.append(DeferredLog(Level.WARN, "cannot set special environment variable", fields))
+        messages.append(DeferredLog("warn", "cannot set special environment variable", fields))
     shadowing = {variable_of(name) for name in given}
     values: dict[str, Any] = {}
     used: set[str] = set()
@@ -225,14 +224,14 @@ def from_environment(
             continue
         shown = hide_in_setting(text, is_secret=is_secret(name))
         fields = {"variable-name": variable, "variable-value": shown}
-        messages.append(DeferredLog(Level.INFO, "recognized and used environment variable", fields))
+        messages.append(DeferredLog("info", "recognized and used environment variable", fields))
     for variable, text in environment.items():
         if variable in shadowing:
             raise ShadowedVariable(variable)
         if variable.startswith(PREFIX) and variable not in used:
             shown = hide_in_setting(text, is_secret=looks_secret(variable))
             fields = {"environment-variable": f"{variable}={shown}"}
-            messages.append(DeferredLog(Level.WARN, "unrecognized environment variable", fields))
+            messages.append(DeferredLog("warn", "unrecognized environment variable", fields))
     if invalid is not None:
         raise invalid
     return values
@@ -252,7 +251,7 @@ def fill_hosts(
             continue
         host = default_host()
         if host is None:
-            messages.append(DeferredLog(Level.INFO, "failed to detect default host", {}))
+            messages.append(DeferredLog("info", "failed to detect default host", {}))
             return
         values[advertise] = (type(default)(f"{listened.scheme}://{host}:{listened.port}"),)
-        messages.append(DeferredLog(Level.INFO, "detected default host for advertise", {"host": host}))
+        messages.append(DeferredLog("info", "detected default host for advertise", {"host": host}))

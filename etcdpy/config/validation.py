@@ -13,7 +13,7 @@ from etcdpy.cluster.urls import BadUrl, check_bind_urls, check_host_urls
 from etcdpy.config.flags import NAME_DEFAULT
 from etcdpy.config.unsupported import check_supported, ineffective_gates
 from etcdpy.config.value_types import ConfigError
-from etcdpy.logs.logger import duration_text
+from etcdpy.durations import duration_text
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -14,26 +14,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Generic, TypeVar
 
+from etcdpy import durations
 from etcdpy.cluster.urls import BadUrl, Url, parse_urls
-from etcdpy.logs.logger import duration_text
+from etcdpy.durations import DURATION_MAX_NS, NANOSECONDS, duration_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 T = TypeVar("T")
 
-NANOSECONDS = 1_000_000_000
-DURATION_MAX_NS = 2**63 - 1
-UNITS_NS = {
-    "ns": 1,
-    "us": 1_000,
-    "µs": 1_000,
-    "μs": 1_000,
-    "ms": 1_000_000,
-    "s": NANOSECONDS,
-    "m": 60 * NANOSECONDS,
-    "h": 3600 * NANOSECONDS,
-}
 TRUE_TEXTS = frozenset(("1", "t", "T", "true", "TRUE", "True"))
 FALSE_TEXTS = frozenset(("0", "f", "F", "false", "FALSE", "False"))
 PARSE_ERROR = "parse error"
@@ -120,27 +109,12 @@ def load_integer(low: int, high: int) -> Callable[[object], int]:
     return load
 
 
-_DURATION_PART = re.compile(r"([0-9]+\.?[0-9]*|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h)")
-
-
 def parse_duration(text: str) -> float:
-    """Return the seconds of a Go duration: `0`, `1h30m`, `1.5s`, `-10ms`. Raises BadValue without a unit."""
-    digits = text[1:] if text[:1] in ("+", "-") else text
-    if digits == "0":
-        return 0.0
-    nanoseconds, end = 0, 0
-    for part in _DURATION_PART.finditer(digits):
-        if part.start() != end:
-            break
-        end = part.end()
-        whole, _, fraction = part.group(1).partition(".")
-        unit = UNITS_NS[part.group(2)]
-        nanoseconds += int(whole or 0) * unit + (
-            int(fraction) * unit // 10 ** len(fraction) if fraction else 0
-        )
-    if not digits or end != len(digits) or nanoseconds > DURATION_MAX_NS:
-        raise BadValue(PARSE_ERROR)
-    return (-nanoseconds if text.startswith("-") else nanoseconds) / NANOSECONDS
+    """Return the seconds of a flag's duration. Raises BadValue."""
+    try:
+        return durations.parse_duration(text)
+    except ValueError:
+        raise BadValue(PARSE_ERROR) from None
 
 
 def load_duration(value: object) -> float:

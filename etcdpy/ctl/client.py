@@ -15,10 +15,11 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, EXIT_ERROR, CommandError
-from etcdpy.commandline.go_text import duration_text, json_text
+from etcdpy.commandline.go_text import json_text
 from etcdpy.commandline.parser import Options, Seconds
 from etcdpy.ctl import flags
 from etcdpy.ctl.printer import Printer, write
+from etcdpy.durations import duration_text
 from etcdpy.redaction import hide_in_setting, looks_secret
 
 if TYPE_CHECKING:

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.commandline.errors import EXIT_ERROR, CommandError
-from etcdpy.commandline.go_text import duration_text
 from etcdpy.ctl import responses
 from etcdpy.ctl.alarm import GET_ALARMS
 from etcdpy.ctl.client import go_error_text, open_client
 from etcdpy.ctl.fields_format import alarm_name
 from etcdpy.ctl.printer import write
+from etcdpy.durations import duration_text
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:

@@ -10,13 +10,13 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, Unimplemented
 from etcdpy.client.sync_async import iterate_sync
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
-from etcdpy.commandline.go_text import duration_text
 from etcdpy.commandline.parser import Seconds
 from etcdpy.ctl.client import go_error_text, open_client
 from etcdpy.ctl.help_texts import NAME
 from etcdpy.ctl.printer import Output, write
 from etcdpy.ctl.usage_ranges import report_from_ranges
 from etcdpy.ctl.usage_text import report_text
+from etcdpy.durations import duration_text
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.usage_pb2 import UsageReport, UsageRequest, UsageResponse
 from etcdpy.redaction import hide_in_setting

@@ -20,6 +20,7 @@ from json.encoder import encode_basestring
 from typing import TYPE_CHECKING, NoReturn
 
 from etcdpy.deprecated import add_aliases
+from etcdpy.durations import duration_text
 from etcdpy.logs.outputs import DEFAULT, BadLogSetting, Rotation, Sink, is_file, open_sink
 from etcdpy.redaction import hide_in_message
 
@@ -240,33 +241,6 @@ def plain(value: object) -> object:
 def error_text(error: BaseException) -> str:
     """Return the message of an exception, or the name of its type if the message is empty."""
     return str(error) or type(error).__name__
-
-
-def duration_text(seconds: float) -> str:
-    """Format seconds like a Go duration: `1m0s`, `1.5s`, `20ms`, `1.25µs`, `0s`."""
-    nanoseconds = round(abs(seconds) * 1_000_000_000)
-    sign = "-" if seconds < 0 and nanoseconds else ""
-    if nanoseconds == 0:
-        return "0s"
-    for unit, size in (("ns", 1), ("µs", 1_000), ("ms", 1_000_000)):
-        if nanoseconds < size * 1_000:
-            return f"{sign}{_decimal(nanoseconds, size)}{unit}"
-    minutes, rest = divmod(nanoseconds, 60_000_000_000)
-    hours, minutes = divmod(minutes, 60)
-    text = f"{_decimal(rest, 1_000_000_000)}s"
-    if hours:
-        text = f"{hours}h{minutes}m{text}"
-    elif minutes:
-        text = f"{minutes}m{text}"
-    return sign + text
-
-
-def _decimal(number: int, unit: int) -> str:
-    whole, rest = divmod(number, unit)
-    if rest == 0:
-        return str(whole)
-    digits = len(str(unit)) - 1
-    return f"{whole}.{str(rest).rjust(digits, '0').rstrip('0')}"
 
 
 add_aliases(__name__)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from etcdpy.logs.logger import duration_text
+from etcdpy.durations import duration_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Protocol
 from etcdpy.auth import AuthError
 from etcdpy.backend import BackendError, explained
 from etcdpy.cluster.membership import CorruptMembership
-from etcdpy.logs.logger import duration_text
+from etcdpy.durations import duration_text
 from etcdpy.mvcc import MvccError
 from etcdpy.server.background.cluster_version import PeerVersions
 from etcdpy.server.background.corruption_check import CorruptionMonitor, PeerHashes

@@ -9,8 +9,8 @@ from etcdpy import bolt
 from etcdpy.backend import BackendError, explained
 from etcdpy.backend.backend import COPY_SUFFIX
 from etcdpy.commandline.errors import CommandError
-from etcdpy.commandline.go_text import duration_text
 from etcdpy.commandline.progress import file_progress
+from etcdpy.durations import duration_text
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.utl.data_directory import resolve_layout
 from etcdpy.utl.database import is_lmdb, open_lmdb, require_exists, rewrite_bbolt

@@ -20,7 +20,6 @@ from etcdpy.config.sources import (
     load,
 )
 from etcdpy.config.value_types import ConfigError
-from etcdpy.logs.logger import Level
 from tests.support.groups import examples
 
 
@@ -120,8 +119,8 @@ def test_invalid_variables_are_refused_and_unknown_ones_logged() -> None:
     with pytest.raises(ConfigError, match='invalid value "x" for ETCD_HEARTBEAT_INTERVAL: parse error'):
         load([], {"ETCD_HEARTBEAT_INTERVAL": "x", "ETCD_FOO": "1", "ETCD_VERSION": "2"}, messages)
     assert [(message.level, message.message, message.fields) for message in messages] == [
-        (Level.WARN, "cannot set special environment variable", {"key": "ETCD_VERSION", "value": "2"}),
-        (Level.WARN, "unrecognized environment variable", {"environment-variable": "ETCD_FOO=1"}),
+        ("warn", "cannot set special environment variable", {"key": "ETCD_VERSION", "value": "2"}),
+        ("warn", "unrecognized environment variable", {"environment-variable": "ETCD_FOO=1"}),
     ]
 
 

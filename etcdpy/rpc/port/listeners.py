@@ -11,10 +11,10 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from etcdpy.durations import duration_text
 from etcdpy.http1.listening import close_listeners, existing_addresses, start_listeners
 from etcdpy.http1.server import HttpServer
 from etcdpy.http2 import Limits
-from etcdpy.logs.logger import duration_text
 from etcdpy.memory import memory_bytes
 from etcdpy.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.rpc.port.connection import Connection, ServedProtocols

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.logs.logger import duration_text
+from etcdpy.durations import duration_text
 from etcdpy.proto.sizes import human_bytes
 
 if TYPE_CHECKING:

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.logs.logger import duration_text, error_text
+from etcdpy.durations import duration_text
+from etcdpy.logs.logger import error_text
 
 if TYPE_CHECKING:
     from etcdpy.logs.logger import Logger

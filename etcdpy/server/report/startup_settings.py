@@ -9,7 +9,7 @@ from etcdpy.cluster.urls import BadUrl, format_initial_cluster
 from etcdpy.compilation import is_compiled
 from etcdpy.config.feature_gates import parse_gates
 from etcdpy.config.help import build_info
-from etcdpy.logs.logger import duration_text
+from etcdpy.durations import duration_text
 from etcdpy.redaction import hide_in_setting
 from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
 from etcdpy.server.runtime import NS_PER_S
