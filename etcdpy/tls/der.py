@@ -1,21 +1,26 @@
-"""Reads the fields of a certificate that decide about access: serial number, names, alternative names.
+"""Reads the fields of certificates and revocation lists.
 
 `cryptography` refuses or misreads certificates that OpenSSL and Go accept: Latin-1 or empty names, unsorted
-or repeated attributes, serial number 0. OpenSSL has verified what is read here. The structures are in
-RFC 5280, sections 4.1 and 5.1. All functions raise `ValueError` for malformed data.
+or repeated attributes, serial number 0. The structures are in RFC 5280, sections 4.1 and 5.1. All functions
+raise `ValueError` for malformed data.
 """
 
 from __future__ import annotations
 
 import base64
+import datetime
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
-INTEGER, SEQUENCE, VERSION, EXTENSIONS = 0x02, 0x30, 0xA0, 0xA3
-T61_STRING, UNIVERSAL_STRING, BMP_STRING = 0x14, 0x1C, 0x1E
+BOOLEAN, INTEGER, OCTET_STRING, OID, SEQUENCE, VERSION, EXTENSIONS = 0x01, 0x02, 0x04, 0x06, 0x30, 0xA0, 0xA3
+T61_STRING, UTC_TIME, UNIVERSAL_STRING, BMP_STRING = 0x14, 0x17, 0x1C, 0x1E
+# The kinds of alternative names.
+EMAIL_ADDRESS, DNS_NAME, URI, IP_ADDRESS = 0x81, 0x82, 0x86, 0x87
 # The other string types are UTF-8 or a subset of it.
 ENCODINGS = {T61_STRING: "latin-1", UNIVERSAL_STRING: "utf-32-be", BMP_STRING: "utf-16-be"}
 ALTERNATIVE_NAME_OID = b"\x55\x1d\x11"
+ATTRIBUTE_NAMES = {b"\x55\x04\x03": "CN", b"\x55\x04\x0a": "O", b"\x55\x04\x0b": "OU"}
+_TIME = re.compile(rb"(\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)Z")
 
 # A tag and its content.
 Element = tuple[int, bytes]
@@ -24,32 +29,74 @@ Name = tuple[tuple[bytes, Element], ...]
 
 
 @dataclass(frozen=True, slots=True)
+class Extension:
+    """An extension of a certificate. `value` is one element in DER."""
+
+    oid: bytes
+    is_critical: bool
+    value: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class Certificate:
-    """A certificate in DER and some of its fields."""
+    """A certificate in DER and its fields. `str` names it in messages."""
 
     data: bytes
-    serial: int
-    issuer: Name
-    subject: Name
-    alternative_names: tuple[Element, ...]
+    version: int = field(compare=False)
+    serial: int = field(compare=False)
+    issuer: Name = field(compare=False)
+    subject: Name = field(compare=False)
+    not_before: datetime.datetime = field(compare=False)
+    not_after: datetime.datetime = field(compare=False)
+    public_key: bytes = field(compare=False)
+    """The SubjectPublicKeyInfo in DER."""
+    extensions: tuple[Extension, ...] = field(compare=False)
+    alternative_names: tuple[Element, ...] = field(compare=False)
+
+    def extension(self, oid: bytes) -> bytes | None:
+        """Return the value of an extension, None if the certificate does not have it."""
+        return next((one.value for one in self.extensions if one.oid == oid), None)
+
+    def __str__(self) -> str:
+        return f'"{name_text(self.subject)}"'
 
 
 def decode_certificate(data: bytes) -> Certificate:
     """Return the fields of a DER certificate."""
-    fields = _signed_fields(data, optional_first=VERSION)
-    (_, serial), _, (_, issuer), _, (_, subject), _, *optional = fields
-    names: list[Element] = []
-    extensions = dict(optional).get(EXTENSIONS)
-    for _, extension in _sequence(extensions) if extensions else ():
-        (_, oid), *_, (_, value) = _elements(extension)
-        if oid == ALTERNATIVE_NAME_OID:
-            names += _sequence(value)
-    return Certificate(data, int.from_bytes(serial, signed=True), _name(issuer), _name(subject), tuple(names))
+    (_, signed), _, _ = decode_sequence(data)
+    first, *others = decode_elements(signed)
+    version, fields = (_version(first[1]), others) if first[0] == VERSION else (1, [first, *others])
+    (_, serial), _, (_, issuer), (_, validity), (_, subject), public_key, *optional = fields
+    not_before, not_after = map(_time, decode_elements(validity))
+    listed = dict(optional).get(EXTENSIONS)
+    extensions = tuple(_extension(one) for _, one in decode_sequence(listed)) if listed else ()
+    names = (decode_sequence(one.value) for one in extensions if one.oid == ALTERNATIVE_NAME_OID)
+    return Certificate(
+        data=data,
+        version=version,
+        serial=int.from_bytes(serial, signed=True),
+        issuer=_name(issuer),
+        subject=_name(subject),
+        not_before=not_before,
+        not_after=not_after,
+        public_key=encode_element(*public_key),
+        extensions=extensions,
+        alternative_names=tuple(name for group in names for name in group),
+    )
+
+
+def name_text(name: Name) -> str:
+    """Return the common names, organizations and units of a name, for messages."""
+    known = [(ATTRIBUTE_NAMES[oid], value) for oid, value in name if oid in ATTRIBUTE_NAMES]
+    text = ",".join(f"{label}={decode_text(value, 'replace')}" for label, value in known)
+    return "".join(one if one.isprintable() else "?" for one in text[:200])
 
 
 def decode_list_issuer(data: bytes) -> Name:
     """Return the issuer of a DER revocation list."""
-    _, (_, issuer), *_ = _signed_fields(data, optional_first=INTEGER)
+    (_, signed), *_ = decode_sequence(data)
+    first, *others = decode_elements(signed)
+    _, (_, issuer), *_ = others if first[0] == INTEGER else [first, *others]
     return _name(issuer)
 
 
@@ -68,26 +115,16 @@ def decode_pem(data: bytes, label: str) -> list[bytes]:
     return [base64.b64decode(content) for content, _ in blocks]
 
 
-def _signed_fields(data: bytes, optional_first: int) -> list[Element]:
-    """Return the fields that the signature covers, without the version."""
-    (_, signed), *_ = _sequence(data)
-    first, *others = _elements(signed)
-    return others if first[0] == optional_first else [first, *others]
-
-
-def _name(content: bytes) -> Name:
-    attributes = (_elements(one) for _, group in _elements(content) for _, one in _elements(group))
-    return tuple((oid, value) for (_, oid), value in attributes)
-
-
-def _sequence(data: bytes) -> list[Element]:
-    ((tag, content),) = _elements(data)
+def decode_sequence(data: bytes) -> list[Element]:
+    """Return the elements of a sequence, which is given with its tag and length."""
+    ((tag, content),) = decode_elements(data)
     if tag != SEQUENCE:
         raise ValueError(f"expected a DER sequence, found tag {tag}")
-    return _elements(content)
+    return decode_elements(content)
 
 
-def _elements(data: bytes) -> list[Element]:
+def decode_elements(data: bytes) -> list[Element]:
+    """Return the elements that follow each other in the data."""
     elements, position = [], 0
     while position < len(data):
         tag, length = data[position : position + 2]
@@ -102,3 +139,36 @@ def _elements(data: bytes) -> list[Element]:
         elements.append((tag, data[position : position + length]))
         position += length
     return elements
+
+
+def encode_element(tag: int, content: bytes) -> bytes:
+    """Return an element in DER."""
+    size = len(content)
+    digits = size.to_bytes((size.bit_length() + 7) // 8)
+    return (bytes([tag, size]) if size < 0x80 else bytes([tag, 0x80 + len(digits)]) + digits) + content
+
+
+def _version(content: bytes) -> int:
+    ((_, number),) = decode_elements(content)
+    return int.from_bytes(number) + 1
+
+
+def _name(content: bytes) -> Name:
+    groups = (decode_elements(group) for _, group in decode_elements(content))
+    attributes = (decode_elements(one) for group in groups for _, one in group)
+    return tuple((oid, value) for (_, oid), value in attributes)
+
+
+def _time(element: Element) -> datetime.datetime:
+    tag, text = element
+    century = b"" if tag != UTC_TIME else b"20" if text < b"50" else b"19"
+    found = _TIME.fullmatch(century + text)
+    if found is None:
+        raise ValueError("a time is malformed")
+    year, month, day, hour, minute, second = map(int, found.groups())
+    return datetime.datetime(year, month, day, hour, minute, second, tzinfo=datetime.UTC)
+
+
+def _extension(content: bytes) -> Extension:
+    (_, oid), *flags, (_, value) = decode_elements(content)
+    return Extension(oid, any(any(flag) for _, flag in flags), value)

@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 COMMON_NAME_OID = b"\x55\x04\x03"
-DNS_NAME, IP_ADDRESS = 0x82, 0x87
 # A complete PEM block, except for a revocation list with another label than ours.
 _PEM_BLOCK = re.compile(rb"-----BEGIN (X509 CRL|(?![^-]*CRL)[^-]+)-----[^-]*-----END \1-----")
 # What remains of any other block, or of DER, which always has the tag of an object identifier.
@@ -47,8 +46,8 @@ def alternative_names(certificate: bytes) -> tuple[list[str], list[str]]:
     """Return the host names and the addresses of a DER certificate, without the common name."""
     names = _decode(certificate).alternative_names
     try:
-        hosts = [value.decode() for tag, value in names if tag == DNS_NAME]
-        return hosts, [str(ipaddress.ip_address(value)) for tag, value in names if tag == IP_ADDRESS]
+        hosts = [value.decode() for tag, value in names if tag == der.DNS_NAME]
+        return hosts, [str(ipaddress.ip_address(value)) for tag, value in names if tag == der.IP_ADDRESS]
     except ValueError as error:
         raise BadCertificate(f"malformed alternative name: {error}") from error
 
