@@ -25,7 +25,7 @@ from etcdpy.config.sources import (
     load,
 )
 from etcdpy.config.value_types import ConfigError
-from etcdpy.logs.logger import Logger, open_logger
+from etcdpy.logs.logger import Level, Logger, open_logger
 from etcdpy.logs.outputs import BadLogSetting
 
 if TYPE_CHECKING:
@@ -51,7 +51,8 @@ def main(argv: Sequence[str] | None = None, *, root_password: str = "") -> int:
         config = load(arguments, os.environ, messages, default_host)
         log = open_log(config)
     except UsageError as error:
-        return exit_with_message(f"{error}\n{config_help.USAGE}", EXIT_USAGE)
+        lines = (str(error), error.hint, config_help.USAGE)
+        return exit_with_message("\n".join(filter(None, lines)), EXIT_USAGE)
     except HelpRequested:
         sys.stdout.write(config_help.help_text() + "\n")
         return exit_with_message(config_help.USAGE, EXIT_OK)
@@ -112,10 +113,12 @@ def reject_settings(
     log: Logger, arguments: Sequence[str], messages: Sequence[DeferredLog], error: ConfigError
 ) -> int:
     """Log why the member cannot start and return the exit code."""
+    if not log.is_enabled_for(Level.WARN):
+        log = open_logger()
     log_start(log, arguments, messages)
     if isinstance(error, ShadowedVariable):
         log.fatal(str(error), environment_variable=error.variable)
-    log.warn("failed to verify flags", error=str(error))
+    log.warn("failed to verify flags", **error.fields)
     if isinstance(error, config_rules.UnsetAdvertiseClientUrls):
         log.warn("advertise client URLs are not set", error=str(error))
     return EXIT_BAD_SETTINGS

@@ -16,12 +16,14 @@ server.
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy import cli
+from etcdpy.text_input import BOM, decode_text, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import MutableMapping, Sequence
@@ -58,6 +60,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     except BadVariable as error:
         sys.stderr.write(f"{error}\n")
         return cli.EXIT_BAD_SETTINGS
+    if unwrap(password) != password:
+        sys.stderr.write("warning: the quotes or spaces around the root password are part of it\n")
     set_defaults(arguments, os.environ)
     return cli.main(arguments, root_password=password)
 
@@ -70,20 +74,20 @@ def take_root_password(environment: MutableMapping[str, str]) -> str:
     Raises:
         BadVariable: the password cannot be read, or is required and missing.
     """
-    password = environment.pop(PASSWORD, "")
-    file = environment.pop(PASSWORD_FILE, "")
-    allow_none = environment.pop(ALLOW_NONE, "").lower()
-    if environment.pop(DEBUG, "").lower() in YES:
+    for name in (PASSWORD, PASSWORD_FILE, ALLOW_NONE):
+        if BOM + name in environment:  # ignoring it would start a cluster without authentication
+            environment.setdefault(name, environment.pop(BOM + name))
+    password = environment.pop(PASSWORD, "").removesuffix("\r").removeprefix(BOM)
+    file = unwrap(environment.pop(PASSWORD_FILE, ""))
+    allow_none = unwrap(environment.pop(ALLOW_NONE, "")).lower()
+    if unwrap(environment.pop(DEBUG, "")).lower() in YES:
         environment.setdefault(LOG_LEVEL, "debug")
     if file:
         if password:
             raise BadVariable(f"{PASSWORD} and {PASSWORD_FILE} are both set; set only one of them")
-        try:
-            password = Path(file).read_text().rstrip("\r\n")
-        except (OSError, UnicodeDecodeError) as error:
-            raise BadVariable(f"{PASSWORD_FILE}: {error}") from error
-        if not password:
-            raise BadVariable(f"{PASSWORD_FILE}: {file} is empty")
+        password = read_password_file(file)
+    if any("\ud800" <= letter <= "\udfff" for letter in password):
+        raise BadVariable(f"{PASSWORD} is not UTF-8; save the environment file in that encoding")
     if allow_none not in YES | NO | {""}:
         raise BadVariable(f"{ALLOW_NONE} is {allow_none!r}; it must be yes or no")
     if allow_none in NO and not password:
@@ -91,9 +95,24 @@ def take_root_password(environment: MutableMapping[str, str]) -> str:
     return password
 
 
+def read_password_file(file: str) -> str:
+    """Return the content of a file without its byte order mark and last line end. Raises BadVariable."""
+    try:
+        password = re.sub(r"\r\n?", "\n", decode_text(Path(file).read_bytes())).rstrip("\n")
+    except OSError as error:
+        raise BadVariable(f"{PASSWORD_FILE}: {error}") from error
+    except UnicodeDecodeError:
+        raise BadVariable(f"{PASSWORD_FILE}: {file} is not UTF-8; save it in that encoding") from None
+    if not password:
+        raise BadVariable(f"{PASSWORD_FILE}: {file} is empty")
+    return password
+
+
 def set_defaults(arguments: Sequence[str], environment: MutableMapping[str, str]) -> None:
     """Set the variables of `DEFAULTS` for which there is neither a flag nor a value."""
     flags = {argument.lstrip("-").partition("=")[0] for argument in arguments}
+    if "config-file" in flags or environment.get("ETCD_CONFIG_FILE"):
+        return  # the server would ignore them, with a warning
     for name, value in DEFAULTS.items():
         variable = "ETCD_" + name.replace("-", "_").upper()
         if name not in flags and not environment.get(variable):

@@ -3,19 +3,22 @@
 etcd converts YAML to JSON and uses Go's JSON decoder, which determines the rules: keys are case-insensitive,
 unknown keys are ignored, null means the default, types have to match exactly, and errors name the field and
 its Go type. The settings for TLS, discovery and sockets are in nested blocks.
+
+Unlike etcd, etcdpy warns about what it ignores, and adds the line and a remedy to each error.
 """
 
 from __future__ import annotations
 
 import re
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import yaml
-
 from etcdpy.config import removed_flags
 from etcdpy.config.flags import FLAGS
-from etcdpy.config.value_types import BOOL, BadValue, ConfigError, WrongType, json_type
+from etcdpy.config.hints import key_hint, value_hint
+from etcdpy.config.value_types import BOOL, DURATION, BadValue, ConfigError, WrongType, json_type
+from etcdpy.config.yaml_text import SYNTAX_HINT, UNDECODABLE, Document, parse_document, syntax_hint
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -40,6 +43,8 @@ CONVERTED = frozenset(
     }
 )
 FILE_BYTES_MAX = 16 * 1024 * 1024
+DURATION_USUAL_MIN_S = 0.000_1
+IGNORED_PART = "ignored a part of the config file"
 
 
 def _keys() -> dict[str, tuple[str, ValueType[Any]]]:
@@ -57,98 +62,115 @@ def _keys() -> dict[str, tuple[str, ValueType[Any]]]:
 KEYS = _keys()
 
 
-class _Loader(yaml.SafeLoader):
-    """A loader with the types of Go's YAML library.
+@dataclass(frozen=True, slots=True)
+class FileWarning:
+    """A line of a config file that has no effect, or probably not the intended one."""
 
-    Compared with PyYAML there are no dates and no sexagesimal numbers, `1e3` is a number and `y` is true.
-    """
-
-    bool_values = {**yaml.SafeLoader.bool_values, "y": True, "n": False}  # noqa: RUF012 (as in the base)
-
-
-_REPLACED_TYPES = ("timestamp", "bool", "int", "float")
-_Loader.yaml_implicit_resolvers = {
-    first: [(tag, form) for tag, form in resolvers if tag.rpartition(":")[2] not in _REPLACED_TYPES]
-    for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
-}
-_Loader.add_implicit_resolver(
-    "tag:yaml.org,2002:bool", re.compile(r"(?i:y|yes|n|no|true|false|on|off)\Z"), list("yYnNtTfFoO")
-)
-_Loader.add_implicit_resolver(
-    "tag:yaml.org,2002:int",
-    re.compile(r"[-+]?(?:0b[01_]+|0x[0-9a-fA-F_]+|0[0-7_]*|[1-9][0-9_]*)\Z"),
-    list("-+0123456789"),
-)
-_Loader.add_implicit_resolver(
-    "tag:yaml.org,2002:float",
-    re.compile(
-        r"(?:[-+]?(?:[0-9][0-9_]*\.?[0-9_]*|\.[0-9][0-9_]*)(?:[eE][-+]?[0-9]+)?|[-+]?\.(?i:inf)|\.(?i:nan))\Z"
-    ),
-    list("-+0123456789."),
-)
+    line: int
+    message: str
+    hint: str
 
 
-def read_file(path: str) -> dict[str, Any]:
-    """Read a config file. Return the values by flag name. Raises ConfigError."""
+@dataclass(frozen=True, slots=True)
+class ConfigFile:
+    """The values of a config file by flag name, and its warnings."""
+
+    values: dict[str, Any] = field(default_factory=dict)
+    warnings: list[FileWarning] = field(default_factory=list)
+
+
+def read_file(path: str) -> ConfigFile:
+    """Read a config file. Raises ConfigError with the path, the line and the remedy."""
+    try:
+        return _read_document(parse_document(_read_bytes(path)))
+    except ConfigError as error:
+        error.path = path
+        raise
+
+
+def _read_bytes(path: str) -> bytes:
+    hint = "give --config-file the path of a YAML or JSON file that this user can read"
     try:
         with Path(path).open("rb") as file:
-            data = file.read(FILE_BYTES_MAX)
+            data = file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
-        raise ConfigError(f"open {path}: {(error.strerror or str(error)).lower()}") from error
-    try:
-        document = yaml.load(data, Loader=_Loader)
-    except (yaml.YAMLError, ValueError, RecursionError) as error:
-        raise ConfigError(f"error converting YAML to JSON: yaml: {yaml_error(error)}") from error
-    if document is None:
-        return {}
-    if not isinstance(document, dict):
-        raise ConfigError(
-            json_error(f"cannot unmarshal {json_type(document)} into Go value of type embed.configYAML")
-        )
-    values: dict[str, Any] = {}
-    read_block(document, "", values)
-    return values
+        raise ConfigError(f"open {path}: {(error.strerror or str(error)).lower()}", hint=hint) from error
+    if len(data) > FILE_BYTES_MAX:
+        raise ConfigError(f"read {path}: larger than {FILE_BYTES_MAX} bytes", hint=hint)
+    return data
 
 
-def read_block(block: Mapping[object, object], prefix: str, values: dict[str, Any]) -> None:
+def _read_document(document: Document) -> ConfigFile:
+    found, content = ConfigFile(), document.content
+    if isinstance(content, dict):
+        _read_block(content, "", document, found)
+    elif content is not None:
+        text = json_error(f"cannot unmarshal {json_type(content)} into Go value of type embed.configYAML")
+        raise ConfigError(text, hint=syntax_hint(str(content)))
+    found.warnings.extend(FileWarning(line, IGNORED_PART, hint) for line, hint in document.ignored)
+    found.warnings.sort(key=lambda warning: warning.line)
+    return found
+
+
+def _read_block(block: Mapping[object, object], prefix: str, document: Document, found: ConfigFile) -> None:
     # Sorted like Go's JSON objects, so that the same one of several errors is reported.
     for written, value in sorted(block.items(), key=lambda item: str(item[0])):
         key = prefix + str(written).lower()
-        if value is None:
+        line = document.lines.get(key, 0)
+        if key not in KEYS and key not in BLOCKS:
+            # Without a space after its colon, a key contains the value, which may be a secret.
+            name = re.split("[:=]", key)[0]
+            hint = key_hint(key, BLOCKS) if name == key else SYNTAX_HINT
+            found.warnings.append(FileWarning(line, f"ignored unknown key {name} in the config file", hint))
+        elif value is None:
             continue
-        if key in BLOCKS:
-            if not isinstance(value, dict):
-                raise ConfigError(wrong_type_message(json_type(value), key, BLOCKS[key]))
-            read_block(value, key + "/", values)
         elif key in KEYS:
             name, value_type = KEYS[key]
-            values[name] = load_value(key, value_type, value)
+            found.values[name] = _load_value(key, value_type, value, line)
+            if hint := _doubt(value_type, value):
+                found.warnings.append(FileWarning(line, f"unusual value of {key} in the config file", hint))
+        elif isinstance(value, dict):
+            _read_block(value, key + "/", document, found)
+        else:
+            text = wrong_type_message(json_type(value), key, BLOCKS[key])
+            raise ConfigError(text, hint=f"this is a block: {SYNTAX_HINT}", line=line)
 
 
-def load_value(key: str, value_type: ValueType[Any], value: object) -> Any:
+def _load_value(key: str, value_type: ValueType[Any], value: object, line: int) -> Any:
     try:
-        return value_type.load(value)
+        loaded = value_type.load(value)
     except WrongType as error:
-        raise ConfigError(wrong_type_message(str(error), key, error.go_type or value_type.go_type)) from error
+        text = wrong_type_message(str(error), key, error.go_type or value_type.go_type)
+        raise ConfigError(text, hint=value_hint(value_type, value), line=line) from error
     except BadValue as error:
-        raise ConfigError(f"unexpected error setting up {key}: {error}") from error
+        text = f"unexpected error setting up {key}: {error}"
+        raise ConfigError(text, hint=value_type.hint, line=line) from error
+    if UNDECODABLE in str(value):
+        raise ConfigError(f"the value of {key} is not UTF-8", hint="save the file as UTF-8", line=line)
+    if "\0" in "".join(value if isinstance(value, list) else [str(value)]):
+        hint = "put a value with backslashes in single quotes"
+        raise ConfigError(f"the value of {key} contains a zero byte", hint=hint, line=line)
+    return loaded
+
+
+def _doubt(value_type: ValueType[Any], value: object) -> str:
+    """Return the remedy if a valid value is probably not the intended one."""
+    if value_type is DURATION and 0 < value_type.load(value) < DURATION_USUAL_MIN_S:
+        return f"the unit is nanoseconds; write {value}000000000 for {value}s"
+    if isinstance(value, str) and value.startswith(("\u201c", "\u2018", "\xa0")):
+        return "curved quotes and no-break spaces are part of the value; use straight quotes and spaces"
+    if isinstance(value, str) and value.startswith(("~/", "$HOME", "${")):
+        return "~ and $ are not expanded; write the whole value"
+    return ""
 
 
 def wrong_type_message(found: str, key: str, go_type: str) -> str:
     block = key.rpartition("/")[0]
     struct = BLOCKS[block].rpartition(".")[2] if block else "configYAML"
     part = "configJSON" if key.partition("/")[0] in CONVERTED else "Config"
-    field = f"{struct}.{part}.{key.replace('/', '.')}"
-    return json_error(f"cannot unmarshal {found} into Go struct field {field} of type {go_type}")
+    member = f"{struct}.{part}.{key.replace('/', '.')}"
+    return json_error(f"cannot unmarshal {found} into Go struct field {member} of type {go_type}")
 
 
 def json_error(text: str) -> str:
     return f"error unmarshaling JSON: while decoding JSON: json: {text}"
-
-
-def yaml_error(error: Exception) -> str:
-    mark = getattr(error, "problem_mark", None)
-    problem = getattr(error, "problem", None)
-    if mark is not None and problem:
-        return f"line {mark.line + 1}: {problem}"
-    return " ".join(str(error).split())

@@ -42,8 +42,11 @@ if TYPE_CHECKING:
 
     from etcdpy.auth import Tokens
 
-# The values that replace zero.
-DEFAULTS_FOR_ZERO: Mapping[str, float] = {
+# The values that replace zero or an empty text.
+DEFAULTS_FOR_ZERO: Mapping[str, float | str] = {
+    "auto_compaction_retention": "0",
+    "log_format": "json",
+    "max_concurrent_streams": 2**32 - 1,
     "snapshot_count": 10_000,
     "snapshot_catchup_entries": 5_000,
     "backend_batch_interval_s": 0.1,
@@ -144,7 +147,8 @@ class Config(
         try:
             return parse_duration(text)
         except ValueError as error:
-            raise ConfigError(f"error parsing CompactionRetention: {error}") from None
+            hint = "write --auto-compaction-retention as a whole number or as a duration such as 30m or 72h"
+            raise ConfigError(f"error parsing CompactionRetention: {error}", hint=hint) from None
 
     def create_tokens(self) -> Tokens:
         """Create the provider of auth tokens. Reads the key files of JWT.

@@ -7,6 +7,7 @@ known, so log messages are collected as `DeferredLog`.
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -18,9 +19,11 @@ from etcdpy.config.flags import (
     PEER_URL_DEFAULT,
     variable_of,
 )
+from etcdpy.config.hints import closest, text_hint
 from etcdpy.config.settings import Config
 from etcdpy.config.value_types import BOOL, STRING, BadValue, ConfigError, ValueType
 from etcdpy.redaction import hide_in_arguments, hide_in_setting, looks_secret
+from etcdpy.text_input import BOM, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -28,9 +31,14 @@ if TYPE_CHECKING:
     from etcdpy.cluster.urls import Url
 
 CONFIG_FILE, VERSION = "config-file", "version"
+COMMAND_FLAGS = (CONFIG_FILE, VERSION)
 VERSION_VARIABLE = "ETCD_VERSION"
 PREFIX = "ETCD_"
 DISCOVERY_FLAGS = ("discovery", "discovery-srv", "discovery-srv-name", "discovery-endpoints")
+# In a config file, an empty value or 0 selects the default of these.
+EMPTY_IS_DEFAULT = ("initial-cluster-state", "self-signed-cert-validity")
+# Cluster and member ids are derived from these, so they have to be read exactly as etcd reads them.
+TOKEN_FLAGS = ("initial-cluster-token", "discovery-token")
 
 # The type of ignored flags, which accept any value or none.
 IGNORED: ValueType[str] = ValueType("", str, str, str, is_bool=True)
@@ -38,6 +46,10 @@ IGNORED: ValueType[str] = ValueType("", str, str, str, is_bool=True)
 
 class UsageError(Exception):
     """The command line is invalid; the text is that of Go's flag package."""
+
+    def __init__(self, text: str, hint: str = "") -> None:
+        super().__init__(text)
+        self.hint = hint
 
 
 class HelpRequested(Exception):
@@ -83,27 +95,19 @@ def load(
     values = parse_arguments(arguments)
     if values.pop(VERSION, False):
         raise VersionRequested
-    path = values.get(CONFIG_FILE) or environment.get(variable_of(CONFIG_FILE), "")
+    path = values.get(CONFIG_FILE) or variable_text(CONFIG_FILE, environment, messages)
     if path:
-        from etcdpy.config.file import read_file  # PyYAML is slow to import
-
-        values = read_file(path)
-        messages.append(
-            DeferredLog(
-                "info",
-                "loaded server configuration, other configuration command line flags and environment "
-                "variables will be ignored if provided",
-                {"path": path},
-            )
-        )
+        ignored = [f"--{name}" for name in values if name in FLAGS]
+        ignored += [flag.variable for flag in FLAGS.values() if environment.get(flag.variable)]
+        values = from_file(path, ignored, messages)
     else:
         values = {**values, **from_environment(values.keys(), environment, messages)}
         values.pop(CONFIG_FILE, None)
+    if values.get("cors") == ():
+        del values["cors"]  # an explicit `*` would allow more than the default does
     explicit = frozenset(values)
     values, warnings = removed_flags.replace_removed(values)
     messages.extend(DeferredLog("warn", warning, {}) for warning in warnings)
-    if path and values.get("initial-cluster-state") == "":
-        del values["initial-cluster-state"]
     if any(values.get(name) for name in DISCOVERY_FLAGS):
         # With discovery there is no default initial cluster, even if a config file names it explicitly.
         is_default = "initial-cluster" not in explicit
@@ -118,6 +122,25 @@ def load(
     return Config(**attributes, explicit=explicit)
 
 
+def from_file(path: str, ignored: Sequence[str], messages: list[DeferredLog]) -> dict[str, Any]:
+    """Return the values of a config file by flag name. `ignored` are the flags and variables beside it."""
+    from etcdpy.config.file import read_file  # PyYAML is slow to import
+
+    found = read_file(path)
+    loaded = (
+        "loaded server configuration, other configuration command line flags and environment "
+        "variables will be ignored if provided"
+    )
+    messages.append(DeferredLog("info", loaded, {"path": path}))
+    for warning in found.warnings:
+        fields = {"path": path, "line": warning.line, "hint": warning.hint}
+        messages.append(DeferredLog("warn", warning.message, fields))
+    if ignored:
+        fields = {"path": path, "ignored": ", ".join(ignored), "hint": "move these settings into the file"}
+        messages.append(DeferredLog("warn", "the config file disables flags and variables", fields))
+    return {name: value for name, value in found.values.items() if value or name not in EMPTY_IS_DEFAULT}
+
+
 def parse_arguments(arguments: Sequence[str]) -> dict[str, Any]:
     """Parse Go's flag syntax: `-x v`, `--x=v`, and `--x` for booleans. Return the values by flag name."""
     values: dict[str, Any] = {}
@@ -125,7 +148,8 @@ def parse_arguments(arguments: Sequence[str]) -> dict[str, Any]:
     while rest:
         argument = rest.pop(0)
         if len(argument) < 2 or not argument.startswith("-"):
-            raise ConfigError(f'"{hide_in_setting(argument)}" is not a valid flag')
+            hint = "write each flag as --name=value, with two plain dashes and no space around ="
+            raise ConfigError(f'"{hide_in_setting(argument)}" is not a valid flag', hint=hint)
         if argument == "--":
             if rest:
                 raise ConfigError(f'"{hide_secrets(rest)[0]}" is not a valid flag')
@@ -137,7 +161,9 @@ def parse_arguments(arguments: Sequence[str]) -> dict[str, Any]:
         if value_type is None:
             if name in ("h", "help"):
                 raise HelpRequested
-            raise UsageError(f"flag provided but not defined: {hide_secrets(['-' + name])[0]}")
+            meant = closest(name, [*FLAGS, *COMMAND_FLAGS])
+            hint = "" if meant is None else f"did you mean --{meant}?"
+            raise UsageError(f"flag provided but not defined: {hide_secrets(['-' + name])[0]}", hint)
         if not equals:
             if value_type.is_bool:
                 text = "true"
@@ -158,7 +184,7 @@ def parse_value(name: str, value_type: ValueType[Any], text: str) -> Any:
             if value_type.is_bool
             else 'invalid value "{}" for flag -{}: {}'
         )
-        raise UsageError(form.format(hide_in_setting(text), name, error)) from error
+        raise UsageError(form.format(hide_in_setting(text), name, error), text_hint(value_type)) from error
 
 
 def type_of(name: str) -> ValueType[Any] | None:
@@ -212,7 +238,7 @@ def from_environment(
     invalid: ConfigError | None = None
     for name in all_names():
         variable = variable_of(name)
-        text = environment.get(variable, "")
+        text = variable_text(name, environment, messages)
         value_type = type_of(name)
         if value_type is None or variable in shadowing or not text:
             continue
@@ -220,7 +246,9 @@ def from_environment(
         try:
             values[name] = value_type.parse(text)
         except BadValue as error:
-            invalid = ConfigError(f'invalid value "{hide_in_setting(text)}" for {variable}: {error}')
+            reason = f'invalid value "{hide_in_setting(text)}" for {variable}: {error}'
+            hint = "put the comment on a line of its own" if " #" in text else text_hint(value_type)
+            invalid = ConfigError(reason, hint=hint)
             continue
         shown = hide_in_setting(text, is_secret=is_secret(name))
         fields = {"variable-name": variable, "variable-value": shown}
@@ -228,13 +256,39 @@ def from_environment(
     for variable, text in environment.items():
         if variable in shadowing:
             raise ShadowedVariable(variable)
-        if variable.startswith(PREFIX) and variable not in used:
+        if variable.removeprefix(BOM).startswith(PREFIX) and variable not in used:
             shown = hide_in_setting(text, is_secret=looks_secret(variable))
-            fields = {"environment-variable": f"{variable}={shown}"}
+            fields = {"environment-variable": f"{variable}={shown}", **variable_hint(variable)}
             messages.append(DeferredLog("warn", "unrecognized environment variable", fields))
     if invalid is not None:
         raise invalid
     return values
+
+
+def variable_text(name: str, environment: Mapping[str, str], messages: list[DeferredLog]) -> str:
+    """Return the value of a flag's variable, without the CR or the quotes of an environment file."""
+    variable = variable_of(name)
+    given = environment.get(variable, "")
+    text = unwrap(given)
+    if text == given:
+        return text
+    if os.path.lexists(given) or os.path.lexists(f"{given}.etcd"):
+        text = given  # the member may have its data there
+    elif name in TOKEN_FLAGS or is_secret(name):
+        text = given.removesuffix("\r")
+    action = "kept" if text == given else "removed"
+    hint = "save the environment file with LF line ends, and without quotes if Docker reads it"
+    fields = {"variable-name": variable, "hint": hint}
+    messages.append(DeferredLog("warn", f"{action} quotes or white space around a variable's value", fields))
+    return text
+
+
+def variable_hint(variable: str) -> dict[str, str]:
+    """Return the log field with the remedy for an unused variable, if there is one."""
+    if variable.startswith(BOM):
+        return {"hint": "save the environment file as UTF-8 without a byte order mark"}
+    meant = closest(variable, map(variable_of, [*FLAGS, CONFIG_FILE]))
+    return {} if meant in (None, variable) else {"hint": f"did you mean {meant}?"}
 
 
 def fill_hosts(

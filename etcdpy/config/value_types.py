@@ -26,10 +26,28 @@ T = TypeVar("T")
 TRUE_TEXTS = frozenset(("1", "t", "T", "true", "TRUE", "True"))
 FALSE_TEXTS = frozenset(("0", "f", "F", "false", "FALSE", "False"))
 PARSE_ERROR = "parse error"
+URLS_HINT = "write URLs such as http://127.0.0.1:2379 or https://[::1]:2379, with commas only between them"
 
 
 class ConfigError(ValueError):
-    """Invalid settings; the message is etcd's if etcd has one."""
+    """Invalid settings; the message is etcd's if etcd has one.
+
+    Attributes:
+        hint: the remedy, if the message does not imply it.
+        path, line: the place in a config file, as far as it is known.
+    """
+
+    def __init__(self, *args: object, hint: str = "", line: int = 0) -> None:
+        super().__init__(*args)
+        self.hint = hint
+        self.path = ""
+        self.line = line
+
+    @property
+    def fields(self) -> dict[str, object]:
+        """The message and its details, for a log line."""
+        details = {"path": self.path, "line": self.line, "hint": self.hint}
+        return {"error": str(self), **{name: value for name, value in details.items() if value}}
 
 
 class BadValue(ValueError):
@@ -55,6 +73,7 @@ class ValueType(Generic[T]):
         format: converts a value to the text in `--help`.
         unit: suffix of the attribute of such a setting.
         is_bool: whether the flag can be given without a value.
+        hint: the remedy for an invalid value.
     """
 
     go_type: str
@@ -63,6 +82,7 @@ class ValueType(Generic[T]):
     format: Callable[[T], str]
     unit: str = ""
     is_bool: bool = False
+    hint: str = ""
 
 
 def parse_bool(text: str) -> bool:
@@ -163,7 +183,7 @@ def parse_url_list(text: str) -> tuple[Url, ...]:
 
 def parse_origins(text: str) -> tuple[str, ...]:
     """Parse the allowed origins of `--cors`: `*` or URLs."""
-    return (text,) if text in ("*", "") else parse_url_list(text)
+    return (text,) if text == "*" else parse_url_list(text)
 
 
 def choice(*allowed: str) -> ValueType[str]:
@@ -174,7 +194,7 @@ def choice(*allowed: str) -> ValueType[str]:
             raise BadValue("invalid value")
         return text
 
-    return ValueType("string", parse, load_string, str)
+    return ValueType("string", parse, load_string, str, hint=f"write one of: {', '.join(allowed)}")
 
 
 def _integer(go_type: str, low: int, high: int, unit: str = "") -> ValueType[int]:
@@ -201,10 +221,10 @@ HOST_NAMES: ValueType[tuple[str, ...]] = ValueType(
     "string", parse_set, lambda value: parse_set(load_string(value)), ",".join
 )
 ORIGINS: ValueType[tuple[str, ...]] = ValueType(
-    "string", parse_origins, lambda value: parse_origins(load_string(value)), ",".join
+    "string", parse_origins, lambda value: parse_origins(load_string(value)), ",".join, hint=URLS_HINT
 )
 URLS: ValueType[tuple[Url, ...]] = ValueType(
-    "string", parse_url_list, lambda value: parse_url_list(load_string(value)), ",".join
+    "string", parse_url_list, lambda value: parse_url_list(load_string(value)), ",".join, hint=URLS_HINT
 )
 
 

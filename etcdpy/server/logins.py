@@ -13,6 +13,7 @@ from etcdpy.auth import AuthError, AuthFailed, passwords
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from etcdpy.server.errors import TooManyRequests
 from etcdpy.server.proposals import Result
+from etcdpy.text_input import BOM
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -79,7 +80,7 @@ class Logins:
 
         try:
             hashed = auth.password_hash_of(username)
-            self._run(lambda: passwords.password_matches(password, hashed), compared)
+            self._run(lambda: _is_password(username, password, hashed), compared)
         except (AuthError, TooManyRequests) as refusal:
             done(Result(error=refusal))
 
@@ -102,3 +103,10 @@ class Logins:
 
         self._waiting += 1
         self._worker.run(job, finished)
+
+
+def _is_password(username: str, password: str, hashed: bytes) -> bool:
+    """Compare a password. Earlier releases stored that of root with the byte order mark of its file."""
+    if passwords.password_matches(password, hashed):
+        return True
+    return username == "root" and passwords.password_matches(BOM + password, hashed)

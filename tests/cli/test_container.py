@@ -67,10 +67,27 @@ def test_password_is_read_from_a_file(tmp_path: Path) -> None:
         container.take_root_password({"ETCD_ROOT_PASSWORD_FILE": str(file)})
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_password_file_loses_its_byte_order_mark(tmp_path: Path, encoding: str) -> None:
+    file = tmp_path / "password"
+    file.write_bytes("grün \r\n".encode(encoding))
+    assert container.take_root_password({"ETCD_ROOT_PASSWORD_FILE": f"{file}\r"}) == "grün "
+    file.write_bytes("grün".encode("latin-1"))
+    with pytest.raises(container.BadVariable, match=f"{file} is not UTF-8; save it"):
+        container.take_root_password({"ETCD_ROOT_PASSWORD_FILE": str(file)})
+
+
+def test_environment_file_from_windows_sets_the_password() -> None:
+    environment = {"\ufeffETCD_ROOT_PASSWORD": "secret\r", "ALLOW_NONE_AUTHENTICATION": '"no"\r'}
+    assert container.take_root_password(environment) == "secret"
+    assert environment == {}
+
+
 @pytest.mark.parametrize(
     ("environment", "text"),
     [
         ({"ALLOW_NONE_AUTHENTICATION": "no"}, "set ETCD_ROOT_PASSWORD"),
+        ({"ETCD_ROOT_PASSWORD": "gr\udcfcn"}, "is not UTF-8"),
         ({"ALLOW_NONE_AUTHENTICATION": "perhaps"}, "it must be yes or no"),
         ({"ETCD_ROOT_PASSWORD": "a", "ETCD_ROOT_PASSWORD_FILE": "/b"}, "both set"),
         ({"ETCD_ROOT_PASSWORD_FILE": "/nowhere"}, "No such file"),
@@ -120,6 +137,22 @@ def test_members_of_a_new_cluster_create_one_root_user(tmp_path: Path) -> None:
         finally:
             for server in servers:
                 await server.stop()
+
+    run(scenario())
+
+
+def test_root_whose_stored_password_has_a_byte_order_mark_can_log_in(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        (config,) = configurations(tmp_path, 1, bcrypt_cost=4)
+        server = await embed.start(config, Logger.silent(), root_password="\ufeffsecret")
+        try:
+            for password, is_right in (("secret", True), ("\ufeffsecret", True), ("", False), ("s", False)):
+                result: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
+                request = pb.AuthenticateRequest(name="root", password=password)
+                server.api.authenticate(request, result.set_result)
+                assert ((await result).error is None) == is_right
+        finally:
+            await server.stop()
 
     run(scenario())
 

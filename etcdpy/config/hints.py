@@ -1,0 +1,101 @@
+"""Remedies for mistakes in the settings: misspelt names, misplaced keys, values of the wrong type."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Any
+
+from etcdpy.config import removed_flags
+from etcdpy.config.flags import FLAGS
+from etcdpy.config.value_types import BOOL, DURATION, MILLISECONDS
+from etcdpy.durations import NANOSECONDS, parse_duration
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from etcdpy.config.value_types import ValueType
+
+SIMILARITY_MIN = 0.8
+# Keys in the sample files of earlier releases of etcd.
+OBSOLETE_KEYS = {
+    "debug": "use log-level: debug",
+    "log-output": "use log-outputs, which is a list",
+    "log-package-levels": "use log-level",
+    "ca-file": "use trusted-ca-file",
+}
+REMOVED = "etcd no longer has this setting; remove it"
+TYPE_HINTS = {
+    "string": "put the value in quotes",
+    "[]string": 'write a list of strings: ["a", "b"]',
+    "bool": "write true or false, without quotes",
+}
+
+
+def closest(written: str, names: Iterable[str]) -> str | None:
+    """Return the name that was probably meant, ignoring case, separators and the prefix `ETCD_`."""
+    import difflib  # only needed after a mistake
+
+    by_letters = {_letters(name): name for name in names}
+    found = difflib.get_close_matches(_letters(written), by_letters, 1, SIMILARITY_MIN)
+    return by_letters[found[0]] if found else None
+
+
+def _letters(name: str) -> str:
+    return re.sub("[^a-z0-9]", "", name.lower()).removeprefix("etcd").removeprefix("experimental")
+
+
+def key_hint(key: str, blocks: Iterable[str]) -> str:
+    """Return the remedy for an unknown key of a config file, given as `block/key`."""
+    block, _, written = key.rpartition("/")
+    if written in OBSOLETE_KEYS:
+        return OBSOLETE_KEYS[written]
+    if written.startswith("proxy") or written in removed_flags.IGNORED:
+        return REMOVED
+    # The keys that a name may stand for: a flag for its key, a key for itself in each block that has it.
+    meanings: dict[str, list[str]] = {}
+    for known in [*blocks, *(flag.file_key for flag in FLAGS.values() if flag.file_key)]:
+        meanings.setdefault(known.rpartition("/")[2], []).append(known)
+    for flag in FLAGS.values():
+        meanings.setdefault(flag.name, [flag.file_key] if flag.file_key else [])
+    name = closest(written, meanings)
+    if name is None:
+        return "remove it or correct its name; `etcdpy --help` lists the settings"
+    if not meanings[name]:
+        return f"--{name} exists only as a flag and a variable, which a config file disables"
+    here = [known for known in meanings[name] if known.rpartition("/")[0] == block]
+    if here:
+        return f"did you mean {here[0].rpartition('/')[2]}?"
+    return f"did you mean {' or '.join(map(_place, meanings[name]))}?"
+
+
+def _place(key: str) -> str:
+    block, _, name = key.rpartition("/")
+    return f"{name} in the block {block}" if block else f"{name} without indentation"
+
+
+def value_hint(value_type: ValueType[Any], value: object) -> str:
+    """Return the remedy for a value in a config file that has the wrong type."""
+    if value_type is DURATION:
+        try:
+            return f"write nanoseconds: {round(parse_duration(str(value)) * NANOSECONDS)}"
+        except ValueError:
+            return "write nanoseconds: 5000000000 for 5s"
+    if value_type.go_type == "string" and isinstance(value, list):
+        return "write one string, with commas between its items"
+    if value_type.go_type == "string" and isinstance(value, dict):
+        return "write one string in quotes, in the line of the key"
+    return TYPE_HINTS.get(value_type.go_type) or f"{text_hint(value_type)}, without quotes"
+
+
+def text_hint(value_type: ValueType[Any]) -> str:
+    """Return the remedy for an invalid value of a flag or a variable; empty if the error has it."""
+    if value_type is DURATION:
+        return "write a number with a unit, such as 500ms, 5s or 1h"
+    if value_type is BOOL:
+        return "write true or false"
+    if value_type is MILLISECONDS:
+        return "write a whole number of milliseconds that has no unit"
+    if "int" in value_type.go_type:
+        sign = "sign, " if value_type.go_type.startswith("u") else ""
+        return f"write a whole number that has no {sign}separator or unit"
+    return value_type.hint

@@ -1,0 +1,157 @@
+"""Parses the text of a config file as Go's YAML library does, and finds the lines of its keys."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
+
+import yaml
+
+from etcdpy.config.value_types import ConfigError
+from etcdpy.text_input import decode_text
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+UNDECODABLE = "\ufffd"
+SYNTAX_HINT = "write one `key: value` per line with a space after the colon, and align the keys of a block"
+# Patterns of a line with a syntax error, and the remedy. The first match is used.
+LINE_HINTS = (
+    (r"^ *\t", "indent with spaces instead of tabs"),
+    ("[\xa0\u2000-\u200b\u202f\u3000\ufeff]", "replace the invisible character in this line by a space"),
+    (r"^\s*(export +)?ETCD_\w+=", "this is an environment file; load it with the shell, systemd or Docker"),
+    (r'"[^"]*\\', "put a value with backslashes in single quotes"),
+    (r":\s+([*&!%@`]|\[[0-9a-fA-F:]+\]:|.*:(\s|$))", "put the value in quotes"),
+)
+
+
+class _Loader(yaml.SafeLoader):
+    """A loader with the types of Go's YAML library.
+
+    Compared with PyYAML there are no dates and no sexagesimal numbers, `1e3` is a number and `y` is true.
+    """
+
+    bool_values = {**yaml.SafeLoader.bool_values, "y": True, "n": False}  # noqa: RUF012 (as in the base)
+
+    def __init__(self, text: str) -> None:
+        if not yaml.__with_libyaml__:
+            super().__init__(text)
+            return
+        super().__init__("")
+        # Go's parser is a port of libyaml, which accepts tabs between tokens; PyYAML's own does not. Nodes
+        # are still composed in Python, because deep nesting overflows the stack in C.
+        parser = yaml.CSafeLoader(text)
+        for name in ("check_event", "peek_event", "get_event"):
+            setattr(self, name, getattr(parser, name))
+
+
+_REPLACED_TYPES = ("timestamp", "bool", "int", "float")
+_Loader.yaml_implicit_resolvers = {
+    first: [(tag, form) for tag, form in resolvers if tag.rpartition(":")[2] not in _REPLACED_TYPES]
+    for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
+}
+_Loader.add_implicit_resolver(
+    "tag:yaml.org,2002:bool", re.compile(r"(?i:y|yes|n|no|true|false|on|off)\Z"), list("yYnNtTfFoO")
+)
+_Loader.add_implicit_resolver(
+    "tag:yaml.org,2002:int",
+    re.compile(r"[-+]?(?:0b[01_]+|0x[0-9a-fA-F_]+|0[0-7_]*|[1-9][0-9_]*)\Z"),
+    list("-+0123456789"),
+)
+_Loader.add_implicit_resolver(
+    "tag:yaml.org,2002:float",
+    re.compile(
+        r"(?:[-+]?(?:[0-9][0-9_]*\.?[0-9_]*|\.[0-9][0-9_]*)(?:[eE][-+]?[0-9]+)?|[-+]?\.(?i:inf)|\.(?i:nan))\Z"
+    ),
+    list("-+0123456789."),
+)
+_Loader.add_constructor("tag:yaml.org,2002:value", _Loader.construct_yaml_str)  # a single `=`
+
+
+@dataclass(frozen=True, slots=True)
+class Document:
+    """The first YAML document of a file; etcd reads no other.
+
+    Attributes:
+        lines: the line of each key, by `block/key` in lower case.
+        ignored: parts of the file that have no effect, each with its line and the remedy.
+    """
+
+    content: object = None
+    lines: dict[str, int] = field(default_factory=dict)
+    ignored: list[tuple[int, str]] = field(default_factory=list)
+
+
+def parse_document(data: bytes) -> Document:
+    """Parse a file in UTF-8, UTF-16 or UTF-32. Comments may have any encoding. Raises ConfigError."""
+    text = re.sub(r"\r\n?", "\n", decode_text(data, "replace"))
+    text = re.sub(r"(?m)^[ \t]+$|^ *\t[ \t]*(?=#)", "", text)
+    try:
+        loader = _Loader(text)
+        root = loader.get_node() if loader.check_node() else None
+        if root is None:
+            return Document()
+        # Before the construction, which adds the keys of `<<` to the nodes.
+        keys = list(_keys(root, ""))
+        document = Document(loader.construct_document(root))
+    except (yaml.YAMLError, ValueError, LookupError, AttributeError, RecursionError) as error:
+        # PyYAML raises the general errors for a value that does not fit its tag, such as `!!bool x`.
+        raise _syntax_error(error, text) from error
+    for key, line in keys:
+        if key in document.lines:
+            document.ignored.append((document.lines[key], f"{key} is set again in line {line}; remove one"))
+        document.lines[key] = line
+    if line := _second_document(loader, text):
+        document.ignored.append((line, "only the first YAML document is read; remove the line `---`"))
+    return document
+
+
+def syntax_hint(line: str) -> str:
+    """Return the remedy for a line that is not a YAML key with its value."""
+    return next((hint for pattern, hint in LINE_HINTS if re.search(pattern, line)), SYNTAX_HINT)
+
+
+def _keys(node: Any, prefix: str) -> Iterator[tuple[str, int]]:
+    """Yield each key as `block/key` with its line. The keys of a block that is replaced are left out."""
+    if not isinstance(node, yaml.MappingNode) or prefix.count("/") > 2:
+        return
+    pairs = [(key, value) for key, value in node.value if isinstance(key, yaml.ScalarNode)]
+    last = {key.value: key for key, _ in pairs}
+    for key, value in pairs:
+        yield prefix + key.value.lower(), key.start_mark.line + 1
+        if last[key.value] is key:
+            yield from _keys(value, f"{prefix}{key.value.lower()}/")
+
+
+def _second_document(loader: Any, text: str) -> int:
+    """Return the line in which content after the first document begins, 0 if there is none."""
+    try:
+        while loader.check_node():
+            node = loader.get_node()
+            if node.value != "":
+                return int(node.start_mark.line) + 1
+    except (yaml.YAMLError, RecursionError) as error:
+        return _line_of(error, text) or 1
+    return 0
+
+
+def _line_of(error: Exception, text: str) -> int:
+    if isinstance(error, yaml.reader.ReaderError):
+        return text.partition(chr(error.character))[0].count("\n") + 1
+    mark = getattr(error, "problem_mark", None)
+    return 0 if mark is None else min(int(mark.line), text.rstrip("\n").count("\n")) + 1
+
+
+def _syntax_error(error: Exception, text: str) -> ConfigError:
+    line = _line_of(error, text)
+    problem = getattr(error, "problem", None) or getattr(error, "reason", None) or type(error).__name__
+    start = getattr(error, "context_mark", None)
+    # A missing colon is noticed only in the next line.
+    if start is not None and "expected ':'" in problem:
+        line = start.line + 1
+    where = f"line {line}: " if line else ""
+    hint = syntax_hint(text.split("\n")[line - 1] if line else "")
+    if isinstance(error, yaml.reader.ReaderError):
+        hint = "remove the control character, or save the file as plain text in UTF-8"
+    return ConfigError(f"error converting YAML to JSON: yaml: {where}{problem}", hint=hint, line=line)

@@ -1,0 +1,45 @@
+"""Text as editors, shells and environment files deliver it: encodings, byte order marks, quotes."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from typing import Final
+
+BOM: Final = "\ufeff"
+# Opening and closing quotes. Word processors and chat programs insert the curved ones.
+QUOTES: Final = {'"': '"', "'": "'", "\u201c": "\u201d", "\u2018": "\u2019"}
+# Notepad and `>` in Windows PowerShell write UTF-16. Without a mark, it shows in the zero bytes of ASCII.
+_WIDE_ENCODINGS: Final = (
+    (re.escape(codecs.BOM_UTF32_LE) + b"|" + re.escape(codecs.BOM_UTF32_BE), "utf-32"),
+    (re.escape(codecs.BOM_UTF16_LE) + b"|" + re.escape(codecs.BOM_UTF16_BE), "utf-16"),
+    (rb"([^\0]\0){2}", "utf-16-le"),
+    (rb"(\0[^\0]){2}", "utf-16-be"),
+)
+
+
+def wide_encoding(head: bytes) -> str | None:
+    """Return the form of UTF-16 or UTF-32 in which a text begins, None for any other encoding."""
+    return next((name for pattern, name in _WIDE_ENCODINGS if re.match(pattern, head)), None)
+
+
+def decode_text(data: bytes, errors: str = "strict") -> str:
+    """Decode a file in UTF-8, UTF-16 or UTF-32, without its byte order mark. Raises UnicodeDecodeError."""
+    return data.decode(wide_encoding(data) or "utf-8", errors).removeprefix(BOM)
+
+
+def unwrap(text: str) -> str:
+    """Remove white space, a byte order mark and one pair of quotes around a value.
+
+    A shell leaves the CR of an environment file from Windows in each value. `docker run --env-file` and
+    `cmd.exe` leave quotes.
+    """
+    text = text.removeprefix(BOM).strip()
+    closing = QUOTES.get(text[:1])
+    is_quoted = closing is not None and len(text) > 1 and text.find(closing, 1) == len(text) - 1
+    return text[1:-1].strip() if is_quoted else text
+
+
+def split_list(text: str) -> tuple[str, ...]:
+    """Split a list at commas. Quotes around it or its items, spaces and empty items are dropped."""
+    return tuple(item for part in unwrap(text).split(",") if (item := unwrap(part)))
