@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 import re
+import sys
 from typing import Final
 
 BOM: Final = "\ufeff"
@@ -26,6 +27,11 @@ def wide_encoding(head: bytes) -> str | None:
 def decode_text(data: bytes, errors: str = "strict") -> str:
     """Decode a file in UTF-8, UTF-16 or UTF-32, without its byte order mark. Raises UnicodeDecodeError."""
     return data.decode(wide_encoding(data) or "utf-8", errors).removeprefix(BOM)
+
+
+def text_bytes(text: str) -> bytes:
+    """Return the bytes of an argument or of standard input. `os.fsencode` changes invalid ones on Windows."""
+    return text.encode(sys.getfilesystemencoding(), "surrogateescape")
 
 
 def unwrap(text: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import ssl
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -12,6 +13,7 @@ import grpc
 
 from etcdpy.client.errors import NotSent
 from etcdpy.redaction import hide_in_setting
+from etcdpy.text_input import split_list, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -24,6 +26,7 @@ DEFAULT_PORT: Final = 2379
 _PING_TIMEOUT_S: Final = 20.0
 _SECURE_SCHEMES: Final = frozenset({"https", "unixs"})
 _SCHEMES: Final = _SECURE_SCHEMES | {"http", "unix"}
+_HOST: Final = re.compile(r"[\w.:%~-]+")
 
 
 class BadEndpoint(ValueError):
@@ -168,26 +171,31 @@ class Endpoint:
     @classmethod
     def parse(cls, text: str) -> Endpoint:
         """Parse an endpoint. Raises BadEndpoint."""
-        scheme, divider, rest = text.partition("://")
-        if not divider:
-            scheme, rest = "", text
+        shown = repr(hide_in_setting(text))
+        scheme, rest = _split_scheme(unwrap(text))
         if scheme and scheme not in _SCHEMES:
-            raise BadEndpoint(
-                f"{hide_in_setting(text)!r}: an endpoint's scheme is http, https, unix or unixs"
-            )
+            raise BadEndpoint(f"{shown}: an endpoint's scheme is http, https, unix or unixs")
         if scheme in ("unix", "unixs"):
             if not rest:
-                raise BadEndpoint(f"{hide_in_setting(text)!r} names no socket")
+                raise BadEndpoint(f"{shown} names no socket")
             return cls(text, scheme, "", 0, rest)
+        if "@" in rest:
+            raise BadEndpoint(f"{shown} is not of the form host:port; give user and password separately")
         try:
             parts = urlsplit(f"//{rest}")
-            host, port = parts.hostname or "", DEFAULT_PORT if parts.port is None else parts.port
-        except ValueError as error:
-            reason = "invalid host or port" if "@" in text else error  # the error would quote the password
-            raise BadEndpoint(f"{hide_in_setting(text)!r}: {reason}") from None
-        if not host or parts.path.strip("/") or parts.query or parts.username is not None:
-            raise BadEndpoint(f"{hide_in_setting(text)!r} is not of the form host:port")
-        return cls(text, scheme, host, port, "")
+            host, port = parts.hostname or "", parts.port
+        except ValueError:
+            host, port = "", None
+        else:
+            # As in etcd's client, no host means this machine, and the path of a URL is ignored.
+            host = "localhost" if port is not None and not host else host
+            host = "" if not scheme and (parts.path.strip("/") or parts.query) else host
+        if not _HOST.fullmatch(host):
+            raise BadEndpoint(
+                f"{shown} is not of the form host:port, such as 10.0.0.1:2379 or https://[::1]:2379, "
+                "with commas between endpoints"
+            )
+        return cls(text, scheme, host, DEFAULT_PORT if port is None else port, "")
 
     @property
     def is_unix(self) -> bool:
@@ -208,8 +216,15 @@ class Endpoint:
 
 def parse_endpoints(text: str | Iterable[str]) -> tuple[str, ...]:
     """Return the endpoints in one text, separated by commas, or in several."""
-    texts = text.split(",") if isinstance(text, str) else list(text)
-    return tuple(stripped for one in texts if (stripped := one.strip()))
+    if isinstance(text, str):
+        return split_list(text)
+    return tuple(endpoint for one in text if (endpoint := unwrap(one)))
+
+
+def _split_scheme(text: str) -> tuple[str, str]:
+    """Return the scheme in lower case, which may be empty, and the rest. `unix:2379` is a host and port."""
+    found = re.fullmatch(r"(.*?)://(.*)", text) or re.fullmatch(r"(unixs?):(?!\d+$)(.*)", text)
+    return ("", text) if found is None else (found[1].lower(), found[2])
 
 
 def _certificate_name(certificate: str) -> str:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.commandline.go_text import parse_int, parse_uint
 from etcdpy.durations import parse_duration
+from etcdpy.text_input import split_list
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -89,7 +90,7 @@ class Flag:
             case str():
                 return text
             case _:
-                return tuple(text.split(",")) if text else ()
+                return split_list(text)
 
 
 @dataclass(frozen=True, slots=True)

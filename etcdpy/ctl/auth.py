@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.client import rpcs
@@ -14,8 +13,10 @@ from etcdpy.ctl import responses
 from etcdpy.ctl.client import go_error_text, open_client, read_password
 from etcdpy.ctl.key_ranges import UNBOUNDED, prefix_end
 from etcdpy.ctl.printer import write
+from etcdpy.ctl.standard_input import read_line
 from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.text_input import text_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -97,7 +98,7 @@ def user_add(arguments: Sequence[str], options: Options) -> None:
 def _read_new_password(name: str, options: Options) -> str:
     """Prompt for a password twice, or without `--interactive` read it from standard input."""
     if not options.is_set("interactive"):
-        return first_field(sys.stdin.readline())
+        return first_field(read_line())
     password = read_password(f"Password of {name}: ")
     if not password:
         raise CommandError("empty password", EXIT_BAD_ARGUMENTS)
@@ -242,12 +243,12 @@ def _key_range(words: Sequence[str], options: Options) -> tuple[bytes, bytes]:
     Raises CommandError.
     """
     prefix, from_key = options.is_set("prefix"), options.is_set("from-key")
-    key = os.fsencode(words[0])
+    key = text_bytes(words[0])
     if key and len(words) > 1:
         for name, is_set in (("prefix", prefix), ("from-key", from_key)):
             if is_set:
                 raise CommandError(f"unexpected endkey argument with --{name} flag", EXIT_BAD_ARGUMENTS)
-        return key, os.fsencode(words[1])
+        return key, text_bytes(words[1])
     if prefix and from_key:
         raise CommandError("--from-key and --prefix flags are mutually exclusive", EXIT_BAD_ARGUMENTS)
     if not key:

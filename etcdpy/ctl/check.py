@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
+from etcdpy.client.settings import Endpoint
 from etcdpy.commandline.errors import EXIT_BAD_FEATURE, EXIT_ERROR, EXIT_INVALID_INPUT, CommandError
 from etcdpy.commandline.go_text import quote
 from etcdpy.ctl.client import go_error_text, open_client
@@ -200,10 +201,13 @@ def datascale(arguments: Sequence[str], options: Options) -> None:
 
 def _read_memory_bytes(endpoint: str, when: str) -> float:
     """Return the resident memory from the server's metrics. Raises CommandError."""
-    url = (endpoint if "://" in endpoint else f"http://{endpoint}") + "/metrics"
+    parsed = Endpoint.parse(endpoint)
+    url = f"{parsed.scheme or 'http'}://{parsed.target}/metrics"
+    # Like the gRPC connection, this one uses no proxy.
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     text = ""
     try:
-        with urllib.request.urlopen(url, timeout=CLEANUP_TIMEOUT_SECONDS) as response:
+        with opener.open(url, timeout=CLEANUP_TIMEOUT_SECONDS) as response:
             text = response.read().decode()
     except OSError as error:
         write(f"fetch error: {error}\n")

@@ -19,8 +19,10 @@ from etcdpy.commandline.go_text import json_text
 from etcdpy.commandline.parser import Options, Seconds
 from etcdpy.ctl import flags
 from etcdpy.ctl.printer import Printer, write
+from etcdpy.ctl.standard_input import read_line
 from etcdpy.durations import duration_text
 from etcdpy.redaction import hide_in_setting, looks_secret
+from etcdpy.text_input import BOM, QUOTES, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -109,12 +111,31 @@ class CommandClient:
     def authenticate(self) -> None:
         """Fetch an auth token if a user is set. A failure has an exit code of its own, as in etcdctl."""
         from etcdpy.client.errors import EtcdError
+
+        try:
+            self._fetch_token()
+        except EtcdError as error:
+            raise CommandError(go_error_text(error), EXIT_BAD_CONNECTION) from error
+
+    def _fetch_token(self) -> None:
+        """Try the password as it was given, then without what a file may have added to it.
+
+        The stored password may have been read from the same file, with the additions.
+        """
+        from etcdpy.client.caller import Caller
+        from etcdpy.client.errors import AuthFailed
         from etcdpy.client.sync_async import run_sync
 
         try:
             run_sync(self.caller.token(self.caller.deadline(self.settings.dial_timeout)))
-        except EtcdError as error:
-            raise CommandError(go_error_text(error), EXIT_BAD_CONNECTION) from error
+        except AuthFailed:
+            given = self.settings.password or ""
+            plain = unwrap(given) if given[:1] in QUOTES else given.removeprefix(BOM).rstrip("\r\n")
+            if plain in (given, ""):
+                raise
+            self.settings = replace(self.settings, password=plain)
+            self.caller = Caller(self.settings, self.transport)
+            self._fetch_token()
 
     @property
     def command_timeout(self) -> float:
@@ -247,23 +268,32 @@ def apply_environment(options: Options) -> Options:
     for variable, text in sorted(os.environ.items()):
         flag = flag_of_variable.get(variable)
         if flag is None:
-            if variable.startswith(VARIABLE_PREFIX) and variable not in (API_VARIABLE, *WATCH_VARIABLES):
+            is_ours = variable.removeprefix(BOM).startswith(VARIABLE_PREFIX)
+            if is_ours and variable not in (API_VARIABLE, *WATCH_VARIABLES):
                 shown = hide_in_setting(text, is_secret=looks_secret(variable))
-                _log("warn", "unrecognized environment variable", f"{variable}={shown}")
+                log_line(
+                    "warn", "unrecognized environment variable", environment_variable=f"{variable}={shown}"
+                )
         elif flag.name in options.given:
             reason = "conflicting environment variable is shadowed by corresponding command-line flag "
             advice = "(either unset environment variable or disable flag))"
-            _log("fatal", reason + advice, variable)
+            log_line("fatal", reason + advice, environment_variable=variable)
             raise CommandError("", EXIT_ERROR)
-        elif text:
+        elif text := _variable_value(flag.name, text):
             try:
                 values[flag.name] = flag.parse(text)
-            except ValueError:
-                pass  # like etcdctl, ignore values that cannot be parsed
+            except ValueError as error:  # etcdctl also ignores the variable
+                log_line("warn", "ignored invalid value", environment_variable=variable, error=str(error))
     merged = Options(values, options.given, options.argv)
     if merged.is_set("debug"):
         _log_flags(values)
     return merged
+
+
+def _variable_value(flag: str, text: str) -> str:
+    """Remove the CR and the quotes of an environment file. A password is first tried with them."""
+    ends_with_password = flag == "password" or (flag == "user" and ":" in text and text[0] not in QUOTES)
+    return text if ends_with_password and text != "\r" else unwrap(text)
 
 
 def variable_name(flag: str) -> str:
@@ -288,10 +318,11 @@ def _log_flags(values: Mapping[str, Value]) -> None:
         sys.stderr.write(f"{variable_name(name)}={hide_in_setting(text, is_secret=is_secret)}\n")
 
 
-def _log(level: str, message: str, variable: str) -> None:
+def log_line(level: str, message: str, **fields: str) -> None:
     """Write a log line in the format of etcdctl's logger."""
     now = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-    line = {"level": level, "ts": now, "msg": message, "environment-variable": variable}
+    line = {"level": level, "ts": now, "msg": message}
+    line |= {name.replace("_", "-"): value for name, value in fields.items()}
     sys.stderr.write(json_text(line) + "\n")
 
 
@@ -345,18 +376,21 @@ def read_credentials(
     if options.text(password):
         return name, options.text(password)
     name, colon, rest = name.partition(":")
-    return name, rest if colon else read_password("Password: ")
+    return name, rest if colon else read_password("Password: ", keep_mark=True)
 
 
-def read_password(prompt: str) -> str:
-    """Read a line from standard input, without echo if that is a terminal."""
+def read_password(prompt: str, *, keep_mark: bool = False) -> str:
+    """Read a line from standard input, without echo if that is a terminal. Raises CommandError."""
     write(prompt)
-    if sys.stdin.isatty():
+    if os.isatty(0):
         import getpass
 
-        password = getpass.getpass("", stream=sys.stderr)
+        try:
+            password = getpass.getpass("", stream=sys.stderr)
+        except (EOFError, UnicodeDecodeError):
+            raise CommandError("failed to ask password: no line of text was entered") from None
     else:
-        password = sys.stdin.readline().removesuffix("\n").removesuffix("\r")
+        password = read_line(keep_mark=keep_mark).removesuffix("\n").removesuffix("\r")
         write("\n")
     return password
 

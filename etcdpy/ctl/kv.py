@@ -5,7 +5,6 @@ The functions `range_request`, `put_request` and `delete_request` also parse the
 
 from __future__ import annotations
 
-import os
 import sys
 import time
 from typing import TYPE_CHECKING, Final
@@ -17,6 +16,7 @@ from etcdpy.ctl.client import CommandClient, go_error_text, open_client
 from etcdpy.ctl.key_ranges import UNBOUNDED, prefix_end
 from etcdpy.ctl.printer import Printer, write
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.text_input import text_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -130,13 +130,13 @@ def key_range(arguments: Sequence[str], options: Options) -> tuple[bytes, bytes]
 
     Raises CommandError.
     """
-    key = os.fsencode(arguments[0])
+    key = text_bytes(arguments[0])
     prefix, from_key = options.is_set("prefix"), options.is_set("from-key")
     if len(arguments) > 1:
         if prefix or from_key:
             text = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set"
             raise CommandError(text, EXIT_BAD_ARGUMENTS)
-        return key, os.fsencode(arguments[1])
+        return key, text_bytes(arguments[1])
     if prefix:
         return key or b"\0", prefix_end(key)
     return (key or b"\0", UNBOUNDED) if from_key else (key, b"")
@@ -164,7 +164,7 @@ def put_request(arguments: Sequence[str], options: Options) -> pb.PutRequest:
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
     value = b""
     if not ignore_value:
-        value = os.fsencode(arguments[1]) if len(arguments) > 1 else sys.stdin.buffer.read()
+        value = text_bytes(arguments[1]) if len(arguments) > 1 else sys.stdin.buffer.read()
         if len(arguments) == 1 and not value:
             raise _missing_put_arguments()
     try:
@@ -173,7 +173,7 @@ def put_request(arguments: Sequence[str], options: Options) -> pb.PutRequest:
         text = f"bad lease ID ({error}), expecting ID in Hex"
         raise CommandError(text, EXIT_BAD_ARGUMENTS) from error
     return pb.PutRequest(
-        key=os.fsencode(arguments[0]),
+        key=text_bytes(arguments[0]),
         value=value,
         lease=lease,
         prev_kv=options.is_set("prev-kv"),

@@ -26,7 +26,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run the command with `argv` (without the program's name) and return its exit code."""
     # Like a Go program, exit without a traceback on SIGINT and when the reader of our output has exited.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    if hasattr(signal, "SIGPIPE"):  # not on Windows
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     try:
         invocation = _parse(sys.argv[1:] if argv is None else argv)
         assert invocation.command.run is not None, f"{invocation.command.path} has no function to run"
@@ -42,13 +43,18 @@ def main(argv: Sequence[str] | None = None) -> int:
         if str(error):
             sys.stderr.write(f"Error: {error}\n")
         return error.code
+    except UnicodeEncodeError:
+        # The exception would quote a password.
+        sys.stderr.write("Error: names, passwords and URLs must be UTF-8; convert the input to it\n")
+        return EXIT_ERROR
     return 0
 
 
 def run() -> None:
     """Run the console script. Exit at once instead of waiting for threads and open connections."""
-    if isinstance(sys.stdin, io.TextIOWrapper):
-        sys.stdin.reconfigure(errors="surrogateescape")  # keys and values need not be UTF-8
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors=stream.errors, newline="\n")  # as Go, on any system
     code = main()
     sys.stdout.flush()
     sys.stderr.flush()

@@ -15,10 +15,12 @@ from etcdpy.commandline.go_text import SPACES, parse_int, quote, split_words, tr
 from etcdpy.commandline.help import usage_text
 from etcdpy.commandline.parser import Command, HelpRequested, Options, UsageError, parse
 from etcdpy.ctl import flags, responses
-from etcdpy.ctl.client import open_client
+from etcdpy.ctl.client import log_line, open_client
 from etcdpy.ctl.kv import delete_request, put_request, range_request
 from etcdpy.ctl.printer import write
+from etcdpy.ctl.standard_input import read_line
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.text_input import text_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -68,8 +70,10 @@ def _prompt(text: str, interactive: bool) -> None:
 def _read_block() -> Iterator[str]:
     """Yield the lines up to the next empty line. Raises CommandError if the input ends before."""
     while True:
-        line = sys.stdin.readline()
+        line = read_line()
         if not line.endswith("\n"):
+            hint = "end each of the three blocks (compares, success, failure) with an empty line"
+            log_line("warn", "the transaction is incomplete and was not sent", hint=hint)
             raise CommandError("EOF", EXIT_INVALID_INPUT)
         line = trim_space(line)
         if not line:
@@ -90,11 +94,9 @@ def parse_compare(line: str) -> pb.Compare:
         raise _malformed(f"{line} (unknown target {target})")
     if operator not in RESULTS:
         raise _malformed(f"{line} (unknown operator {operator})")
-    compare = pb.Compare(
-        result=RESULTS[operator], target=TARGETS[target], key=key.encode("utf-8", "surrogateescape")
-    )
+    compare = pb.Compare(result=RESULTS[operator], target=TARGETS[target], key=text_bytes(key))
     if compare.target == pb.Compare.VALUE:
-        compare.value = value.encode("utf-8", "surrogateescape")
+        compare.value = text_bytes(value)
         return compare
     try:
         number = parse_int(value, 16 if target == "lease" else 10)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from typing import TYPE_CHECKING, Final
 
@@ -20,6 +19,7 @@ from etcdpy.durations import duration_text
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.usage_pb2 import UsageReport, UsageRequest, UsageResponse
 from etcdpy.redaction import hide_in_setting
+from etcdpy.text_input import text_bytes
 from etcdpy.usage.json_report import report_json
 from etcdpy.usage.sums import check_request
 
@@ -64,8 +64,8 @@ def _parse_request(arguments: Sequence[str], options: Options) -> UsageRequest:
     if len(arguments) > 1:
         raise CommandError("usage command accepts one prefix at most", EXIT_BAD_ARGUMENTS)
     request = UsageRequest(
-        prefix=os.fsencode(arguments[0]) if arguments else b"",
-        separator=os.fsencode(options.text("separator")),
+        prefix=text_bytes(arguments[0]) if arguments else b"",
+        separator=text_bytes(options.text("separator")),
         depth=options.number("depth"),
         prefixes_max=options.number("prefixes"),
         keys_max=options.number("keys"),

@@ -24,9 +24,11 @@ from etcdpy.ctl import flags, responses
 from etcdpy.ctl.client import WATCH_VARIABLES, go_error_text, open_client
 from etcdpy.ctl.key_ranges import prefix_end
 from etcdpy.ctl.printer import write
+from etcdpy.ctl.standard_input import read_line
 from etcdpy.ctl.streams import ResumingWatch
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.text_input import text_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -52,11 +54,11 @@ class WatchArguments:
         """Build the request that creates the watch. Raises CommandError."""
         if not self.keys:
             raise CommandError(BAD_ARGUMENT_COUNT, EXIT_BAD_ARGUMENTS)
-        key, end = os.fsencode(self.keys[0]), b""
+        key, end = text_bytes(self.keys[0]), b""
         if len(self.keys) == 2:
             if self.options.is_set("prefix"):
                 raise CommandError("`range_end` and `--prefix` are mutually exclusive", EXIT_BAD_ARGUMENTS)
-            end = os.fsencode(self.keys[1])
+            end = text_bytes(self.keys[1])
         if self.options.is_set("prefix"):
             key, end = key or b"\0", prefix_end(key)
         return pb.WatchCreateRequest(
@@ -124,7 +126,7 @@ def _run_interactively(options: Options, keys_from_environment: tuple[str, ...])
     """Read `watch` and `progress` commands from standard input. Each watch has a thread."""
     client = open_client(options)
     watches: list[ResumingWatch] = []
-    for line in sys.stdin:
+    for line in iter(read_line, ""):
         line = line.removesuffix("\n")
         try:
             words = split_words(line)

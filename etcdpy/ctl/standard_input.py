@@ -1,0 +1,50 @@
+"""Lines of standard input in the encodings that editors and shells write.
+
+UTF-16 and UTF-32 are converted. All other bytes are kept, because keys and values need not be UTF-8. The
+value of `put` is no text and does not pass through this module.
+"""
+
+from __future__ import annotations
+
+import io
+import sys
+from typing import TYPE_CHECKING
+from weakref import WeakSet
+
+from etcdpy.commandline.errors import EXIT_INVALID_INPUT, CommandError
+from etcdpy.text_input import BOM, wide_encoding
+
+if TYPE_CHECKING:
+    from typing import TextIO
+
+_started: WeakSet[TextIO] = WeakSet()
+
+
+def read_line(*, keep_mark: bool = False) -> str:
+    """Return the next line with its line end, or an empty text at the end. Raises CommandError.
+
+    Args:
+        keep_mark: do not remove the byte order mark of UTF-8 from the first line.
+    """
+    stream: TextIO | None = sys.stdin
+    if stream is None:  # it was closed before the start
+        return ""
+    is_first = stream not in _started
+    if is_first:
+        _started.add(stream)
+        _select_encoding(stream)
+    try:
+        line = stream.readline()
+    except UnicodeError:
+        text = f"standard input is not valid {stream.encoding.upper()}; save it as UTF-8"
+        raise CommandError(text, EXIT_INVALID_INPUT) from None
+    return line.removeprefix(BOM) if is_first and not keep_mark else line
+
+
+def _select_encoding(stream: TextIO) -> None:
+    if not isinstance(stream, io.TextIOWrapper) or not isinstance(stream.buffer, io.BufferedReader):
+        return
+    wide = None if stream.isatty() else wide_encoding(stream.buffer.peek(4))
+    # The encoding of arguments. Python's default for a pipe on Windows is the legacy code page.
+    encoding = wide or sys.getfilesystemencoding()
+    stream.reconfigure(encoding=encoding, errors="strict" if wide else "surrogateescape")

@@ -1,0 +1,102 @@
+"""Endpoints, passwords, variables and standard input as people on Linux, macOS and Windows provide them."""
+
+import pytest
+
+from tests.support.ctl_fork_server import ForkServer
+from tests.support.programs import clean_environment
+from tests.support.server import Server
+
+pytestmark = pytest.mark.cluster
+
+ENCODINGS = ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"]
+
+
+@pytest.fixture(scope="module")
+def server(candidate, tmp_path_factory):
+    with Server(candidate, tmp_path_factory.mktemp("typed"), ["--bcrypt-cost=4"]) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def ctl(server, tmp_path_factory):
+    """A function that runs a command and returns its exit code and both outputs."""
+    source, out, err = (tmp_path_factory.mktemp("streams") / name for name in ("in", "out", "err"))
+
+    def run(*arguments, stdin=b"", **variables):
+        for path in (source, out, err):
+            path.write_bytes(stdin if path is source else b"")
+        if not any(argument.startswith("--endpoints") for argument in arguments):
+            variables.setdefault("ETCDCTL_ENDPOINTS", server.endpoint)
+        code = forks.run(arguments, clean_environment(**variables), source, out, err)
+        return code, out.read_bytes(), err.read_text()
+
+    with ForkServer() as forks:
+        yield run
+
+
+@pytest.mark.parametrize(
+    "form", [":{port}", "{host}:{port},", '"{host}:{port}"', "'http://{host}:{port}/v3'\r"], ids=ascii
+)
+def test_endpoints_are_accepted(ctl, server, form):
+    text = form.format(host="127.0.0.1", port=server.client_port)
+    assert ctl("put", "a", "b", f"--endpoints={text}") == (0, b"OK\n", "")
+    assert ctl("endpoint", "health", ETCDCTL_ENDPOINTS=text)[0] == 0
+
+
+def test_variables_lose_cr_and_quotes_and_invalid_ones_are_logged(ctl):
+    code, out, err = ctl("put", "a", "b", ETCDCTL_WRITE_OUT='"json"\r', ETCDCTL_DIAL_TIMEOUT="5")
+    assert (code, out[:1]) == (0, b"{")
+    assert '"environment-variable":"ETCDCTL_DIAL_TIMEOUT","error":"time: missing unit' in err
+
+
+@pytest.mark.parametrize("encoding", ENCODINGS)
+def test_txn_is_read_in_each_encoding(ctl, encoding):
+    text = f'ver("{encoding}")\t=\t"0"\r\n\r\nput\t{encoding}\t"grün €"\r\n\r\n\r\n'
+    assert ctl("txn", stdin=text.encode(encoding)) == (0, b"SUCCESS\n\nOK\n", "")
+    assert ctl("get", encoding, "--print-value-only")[1] == "grün €\n".encode()
+
+
+def test_bytes_that_are_not_utf8_are_kept(ctl):
+    assert ctl("txn", stdin=b"\nput l\xe4tin gr\xfcn\n\n\n")[0] == 0
+    assert ctl("txn", stdin=b'val("l\xe4tin") = "gr\xfcn"\n\n\n\n')[1] == b"SUCCESS\n"
+    value = "value".encode("utf-16")
+    assert ctl("put", "raw", stdin=value)[0] == 0
+    assert ctl("get", "raw", "--print-value-only")[1] == value + b"\n"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "stdin", "message"),
+    [
+        (["txn"], b"\nput a b\n", "end each of the three blocks"),
+        (["txn"], b"\xff\xfea\x00\x00\xdc\n\x00", "standard input is not valid UTF-16; save it as UTF-8"),
+        (["user", "add", "latin", "--interactive=false"], b"gr\xfcn\n", "must be UTF-8"),
+        (["get", "a", "--user=root"], b"gr\xfcn\n", "must be UTF-8"),
+        (["role", "add", "gr\udcfcn"], b"", "must be UTF-8"),
+        (["get", "a", "--endpoints=a:1 b:2"], b"", "with commas between endpoints"),
+    ],
+    ids=ascii,
+)
+def test_wrong_input_gets_a_remedy(ctl, arguments, stdin, message):
+    code, _, err = ctl(*arguments, stdin=stdin)
+    assert code != 0
+    assert message in err
+    assert "Traceback" not in err
+
+
+def test_passwords_from_files(ctl):
+    for encoding in ENCODINGS:
+        assert ctl("user", "add", encoding, "--interactive=false", stdin="grün\r\n".encode(encoding))[0] == 0
+    assert ctl("user", "add", "twice", stdin="grün\r\ngrün\r\n".encode("utf-8-sig"))[0] == 0
+    assert ctl("user", "add", "old:\ufeffgrün")[0] == 0
+    assert ctl("user", "add", "root:grün")[0] == 0
+    assert ctl("auth", "enable")[0] == 0
+    try:
+        for user in (*ENCODINGS, "twice"):
+            assert ctl("user", "get", user, f"--user={user}:grün")[0] == 0, user
+        for user in ("root", "old"):
+            assert ctl("user", "get", user, f"--user={user}", stdin="grün\r\n".encode("utf-8-sig"))[0] == 0
+        assert ctl("get", "a", ETCDCTL_USER="root\r", ETCDCTL_PASSWORD="grün\r")[0] == 0
+        assert ctl("get", "a", ETCDCTL_USER='"root:grün"')[0] == 0
+        assert "authentication failed" in ctl("get", "a", "--user=root:\ufeffblau")[2]
+    finally:
+        assert ctl("auth", "disable", "--user=root:grün")[0] == 0
