@@ -66,7 +66,7 @@ _Loader.add_implicit_resolver(
     ),
     list("-+0123456789."),
 )
-_Loader.add_constructor("tag:yaml.org,2002:value", _Loader.construct_yaml_str)  # a single `=`
+_Loader.add_constructor("tag:yaml.org,2002:value", lambda loader, node: "=")  # YAML 1.1 gives `=` a type
 
 
 @dataclass(frozen=True, slots=True)

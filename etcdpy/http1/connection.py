@@ -11,6 +11,7 @@ from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrad
 from etcdpy.http1.flow_control import FlowControl
 from etcdpy.http1.http1_request import PHRASES, Http1Request
 from etcdpy.http1.messages import BodyError, BodyTooSlow
+from etcdpy.http1.request_heads import HeadRewriter, possible_end_of_chunks
 
 if TYPE_CHECKING:
     import asyncio
@@ -38,6 +39,8 @@ class ServerConnection(FlowControl):
         self.transport: asyncio.Transport
         self._parser: HttpRequestParser | None = HttpRequestParser(self)
         # State of the parser.
+        self._heads = HeadRewriter()
+        self._body_bytes_left = 0  # not positive for a chunked body
         self._target = b""
         self._fields: list[tuple[bytes, bytes]] = []
         self._head_bytes = 0
@@ -121,24 +124,38 @@ class ServerConnection(FlowControl):
                 self.transport.pause_reading()
 
     def _feed_parser(self, piece: bytes) -> int:
-        """Parse a piece. Return how many of its bytes belong to HTTP requests."""
+        """Parse a piece, each head and body separately. Return how many of its bytes belong to requests."""
+        position = 0
+        while position < len(piece) and self._raw_body is None:
+            if self._error_response:
+                return len(piece)
+            request, start = self._receiving, position
+            if request is None:
+                part, position = self._heads.take(piece, start)
+            else:
+                left = self._body_bytes_left
+                position = start + left if left > 0 else possible_end_of_chunks(piece, start)
+                part = piece[start:position]
+            self._parse_part(part)
+        return min(position, len(piece))
+
+    def _parse_part(self, part: bytes) -> None:
         assert self._parser is not None, "data after the end"
         try:
-            self._parser.feed_data(piece)
-        except HttpParserUpgrade as upgrade:
-            return self._continue_after_upgrade(upgrade.args[0])
+            self._parser.feed_data(part)
+        except HttpParserUpgrade:
+            self._continue_after_upgrade()
         except HttpParserCallbackError:
             raise  # a bug in this class, not a client error
         except HttpParserError as error:
             is_unknown_coding = "invalid `Transfer-Encoding`" in str(error)
             self._reject(501 if is_unknown_coding else 400)
         if self._is_in_head:
-            self._head_bytes += len(piece)
+            self._head_bytes += len(part)
             if self._head_bytes > self.limits.head_bytes_max:
                 self._reject(431)
-        return len(piece)
 
-    def _continue_after_upgrade(self, length: int) -> int:
+    def _continue_after_upgrade(self) -> None:
         """Continue after a head with `Upgrade`, where the parser stops.
 
         Requests for protocols other than WebSocket (such as h2c, which curl sends) are handled as ordinary
@@ -146,18 +163,17 @@ class ServerConnection(FlowControl):
         """
         request = self._receiving
         if request is None:
-            return length  # it was rejected
+            return  # it was rejected
         if request.is_upgrade:
             self._receiving = None
             self._raw_body = request.body
-            return length
+            return
         self._parser = HttpRequestParser(self)
         headers = request.headers
         kind = "transfer-encoding" if "transfer-encoding" in headers else "content-length"
         self._is_resuming = True
         value = headers.get(kind, "0")
         self._parser.feed_data(f"POST / HTTP/1.1\r\n{kind}: {value}\r\n\r\n".encode("latin-1"))
-        return length
 
     def receive_body(self) -> None:
         """Called when the handler waits for more bytes of the body."""
@@ -210,7 +226,9 @@ class ServerConnection(FlowControl):
         else:
             target = self._target.decode("latin-1")
             method = parser.get_method().decode()
-            request = Http1Request(self, method, target, headers, keep_alive=parser.should_keep_alive())
+            keep_alive = parser.should_keep_alive() and not self._heads.has_mixed_line_ends
+            request = Http1Request(self, method, target, headers, keep_alive=keep_alive)
+            self._body_bytes_left = request.body.length or 0
             request.is_http10 = version == "1.0"
             if parser.should_upgrade() and headers.get("upgrade", "").lower() == "websocket":
                 request.is_upgrade, request.keep_alive = True, False
@@ -219,6 +237,7 @@ class ServerConnection(FlowControl):
 
     def on_body(self, data: bytes) -> None:
         """Add a piece of the body."""
+        self._body_bytes_left -= len(data)
         request = self._receiving
         if request is None:
             return

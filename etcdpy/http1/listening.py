@@ -1,14 +1,86 @@
-"""Start and close listening sockets. Works around errors in uvloop and asyncio."""
+"""Bind, start and close listening sockets. Works around errors in uvloop and asyncio."""
 
 from __future__ import annotations
 
 import asyncio
 import errno
+import ipaddress
 import socket
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Final
+
+from etcdpy.cluster.urls import is_ip
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
+
+    from etcdpy.cluster.urls import Url
+    from etcdpy.config.settings import Config
+
+WILDCARDS: Final = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}
+# A connection whose peer does not answer is closed after two and a half minutes, as in Go. The idle time is
+# TCP_KEEPALIVE on macOS.
+KEEPALIVE: Final = {"TCP_KEEPIDLE": 15, "TCP_KEEPALIVE": 15, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
+
+
+async def bind_url(
+    factory: Callable[[], asyncio.Protocol], url: Url, config: Config, **options: Any
+) -> asyncio.Server:
+    """Bind the TCP address of one of the listen URLs in `config`, without accepting connections yet."""
+    listened = (
+        *config.listen_client_urls,
+        *config.listen_client_http_urls,
+        *config.listen_metrics_urls,
+        *config.listen_peer_urls,
+    )
+    # With `0.0.0.0:2379` beside `[::]:2379` or `[::1]:2379`, each URL serves its own family.
+    is_shared = url.port != 0 and any(one.port == url.port and one.host != url.host for one in listened)
+    reuse_port = config.socket_reuse_port or None
+    return await bind(factory, url.host, url.port, is_dual=not is_shared, reuse_port=reuse_port, **options)
+
+
+async def bind(
+    factory: Callable[[], asyncio.Protocol], host: str, port: int, *, is_dual: bool = True, **options: Any
+) -> asyncio.Server:
+    """Bind a TCP address, without accepting connections yet. Raises OSError.
+
+    Args:
+        is_dual: `0.0.0.0` and `::` each mean all addresses of IPv4 and IPv6, as in Go. Each family gets a
+            socket, so that addresses of IPv4 do not appear as `::ffff:a.b.c.d` in checks and logs.
+        options: for `create_server`.
+    """
+    if is_dual and is_wildcard(host):
+        hosts = [one for one, family in WILDCARDS.items() if is_local(family, (one, 0))]
+        if port == 0 and socket.has_dualstack_ipv6():
+            port = _free_port()
+    else:
+        hosts = await existing_addresses(host)
+    server = await asyncio.get_running_loop().create_server(
+        factory, hosts, port, start_serving=False, **options
+    )
+    for listening in server.sockets:
+        enable_keepalive(listening)  # accepted sockets inherit it
+    return server
+
+
+def is_wildcard(host: str) -> bool:
+    """Return whether a host is `0.0.0.0` or any form of `::`."""
+    return is_ip(host) and ipaddress.ip_address(host).is_unspecified
+
+
+def _free_port() -> int:
+    """Return a port that is free in both families."""
+    with socket.socket(socket.AF_INET6) as probe:
+        probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        probe.bind(("::", 0))
+        return int(probe.getsockname()[1])
+
+
+def enable_keepalive(connection: Any) -> None:
+    """Let the kernel probe an idle socket, so that it is closed if the peer has disappeared."""
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in KEEPALIVE.items():
+        if hasattr(socket, name):
+            connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 async def existing_addresses(host: str) -> list[str]:

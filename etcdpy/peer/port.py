@@ -11,7 +11,7 @@ import asyncio
 import ipaddress
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.http1.listening import close_listeners, existing_addresses, start_listeners
+from etcdpy.http1.listening import bind_url, close_listeners, start_listeners
 from etcdpy.peer.calls import PeerCalls
 from etcdpy.peer.listener import PeerListener
 from etcdpy.peer.transport import PeerTransport
@@ -72,7 +72,7 @@ class PeerPort:
             OSError: an address cannot be bound.
         """
         for url in urls:
-            options: dict[str, Any] = {"start_serving": False, "backlog": BACKLOG}
+            options: dict[str, Any] = {"backlog": BACKLOG}
             if url.is_secure:
                 assert self._tls is not None, f"{url} without TLS files was not refused"
                 options |= {"ssl": self._tls.server_context, "ssl_handshake_timeout": HANDSHAKE_TIMEOUT_S}
@@ -82,15 +82,11 @@ class PeerPort:
                     "peer URL uses HTTP; peer certificate and client authentication are ignored", url=str(url)
                 )
             if url.is_unix:
-                server = await self._loop.create_unix_server(self._listener.server, url.address, **options)
-            else:
-                server = await self._loop.create_server(
-                    self._listener.server,
-                    await existing_addresses(url.host),
-                    url.port,
-                    reuse_port=self._member.config.socket_reuse_port or None,
-                    **options,
+                server = await self._loop.create_unix_server(
+                    self._listener.server, url.address, start_serving=False, **options
                 )
+            else:
+                server = await bind_url(self._listener.server, url, self._member.config, **options)
             self._servers.append(server)
 
     async def start(self, others: Sequence[ClusterMember]) -> None:

@@ -6,6 +6,7 @@ Flags, messages and exit codes are those of `etcd gateway`. `tcp_forwarding` mov
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import random
 import socket
@@ -16,7 +17,7 @@ from etcdpy import process
 from etcdpy.cluster.urls import split_host_port
 from etcdpy.commandline.errors import CommandError
 from etcdpy.commandline.parser import Command, Flag, Seconds
-from etcdpy.http1.listening import is_local
+from etcdpy.http1.listening import is_local, is_wildcard
 from etcdpy.logs.logger import open_logger
 from etcdpy.proxy import command, endpoints
 from etcdpy.proxy.tcp_forwarding import Forwarder, Target
@@ -32,7 +33,6 @@ if TYPE_CHECKING:
 
 # The delay for `--retry-delay=0`, as in etcd.
 RETRY_DELAY_DEFAULT_S: Final = 300.0
-WILDCARDS: Final = ("0.0.0.0", "::")
 PORT_MAX: Final = 65535
 
 
@@ -67,11 +67,16 @@ async def open_gateway(options: Options, log: Logger, resolver: SrvResolver | No
     targets = [_parse_endpoint(endpoint) for endpoint in found]
     if not targets:
         raise CommandError("no endpoints found")
-    listening = await _bind(options.text("listen-addr"), targets)
+    address = options.text("listen-addr")
+    host, port = await _check_listen_address(address, targets)
     delay = options.seconds("retry-delay")
     forwarder = Forwarder(targets, delay if delay > 0 else RETRY_DELAY_DEFAULT_S, log, random.Random())
-    listener = await forwarder.listen(listening)
-    host, port, *_ = listener.sockets[0].getsockname()
+    try:
+        listener = await forwarder.listen(host, port)
+    except OSError as error:
+        reason = os.strerror(error.errno or errno.EADDRNOTAVAIL).lower()
+        raise CommandError(f"listen tcp {address}: bind: {reason}") from error
+    port = listener.sockets[0].getsockname()[1]
     log.info(
         "ready to proxy client requests", address=str(Target(host, port)), endpoints=[*map(str, targets)]
     )
@@ -97,8 +102,8 @@ def _parse_address(address: str) -> tuple[str, int]:
     return host, int(port)
 
 
-async def _bind(address: str, targets: Sequence[Target]) -> socket.socket:
-    """Return a socket that listens at an address. Raises CommandError."""
+async def _check_listen_address(address: str, targets: Sequence[Target]) -> tuple[str, int]:
+    """Return the IP address and the port to listen at. Raises CommandError."""
     try:
         host, port = _parse_address(address)
     except ValueError:
@@ -111,12 +116,7 @@ async def _bind(address: str, targets: Sequence[Target]) -> socket.socket:
                     f"SRV or endpoint ({target}->{Target(found, port)}) "
                     f"should not resolve to the gateway listen addr ({address})"
                 )
-    is_dual = own == "::" and socket.has_dualstack_ipv6()
-    try:
-        return socket.create_server((own, port), family=_family(own), dualstack_ipv6=is_dual)
-    except OSError as error:
-        reason = os.strerror(error.errno or 0).lower()
-        raise CommandError(f"listen tcp {address}: bind: {reason}") from error
+    return own, port
 
 
 def _is_reached_by(listening: str, address: str) -> bool:
@@ -124,7 +124,7 @@ def _is_reached_by(listening: str, address: str) -> bool:
 
     The gateway would connect to itself without end (CVE-2020-15114).
     """
-    return address == listening or (listening in WILDCARDS and is_local(_family(address), (address, 0)))
+    return address == listening or (is_wildcard(listening) and is_local(_family(address), (address, 0)))
 
 
 def _family(address: str) -> socket.AddressFamily:

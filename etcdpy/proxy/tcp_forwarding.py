@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import socket
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.http1.listening import bind, enable_keepalive, start_listeners
 from etcdpy.logs.logger import error_text
 
 if TYPE_CHECKING:
@@ -26,8 +26,6 @@ if TYPE_CHECKING:
 CONNECT_TIMEOUT_S: Final = 5.0
 # Go's program has this length if the system allows it.
 BACKLOG: Final = 4096
-# Connections whose peer does not answer are closed after about two and a half minutes, as in Go.
-KEEPALIVE: Final = (("TCP_KEEPIDLE", 15), ("TCP_KEEPINTVL", 15), ("TCP_KEEPCNT", 9))
 # Errors of this machine. The endpoint is not their reason and remains in use.
 LOCAL_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRNOTAVAIL)
 # Share of the connections for an endpoint with weight 0 beside others with weights (RFC 2782: very small).
@@ -65,12 +63,11 @@ class Forwarder:
         self._next = 0
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def listen(self, listening: socket.socket) -> asyncio.Server:
-        """Accept clients on a bound socket."""
-        loop = asyncio.get_running_loop()
-        return await loop.create_server(
-            partial(_ClientConnection, self._accept), sock=listening, backlog=BACKLOG
-        )
+    async def listen(self, host: str, port: int) -> asyncio.Server:
+        """Accept clients at an address. Raises OSError."""
+        listener = await bind(partial(_ClientConnection, self._accept), host, port, backlog=BACKLOG)
+        await start_listeners([listener])
+        return listener
 
     def _accept(self, client: _ClientConnection) -> None:
         self._run(self._connect(client))
@@ -160,7 +157,7 @@ class _Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
         self.has_ended = False
-        _enable_keepalive(transport.get_extra_info("socket"))
+        enable_keepalive(transport.get_extra_info("socket"))
 
     def data_received(self, data: bytes) -> None:
         self._forward(data)
@@ -236,10 +233,3 @@ class _TargetConnection(_Connection):
         else:
             self._forward = self._client.transport.write
             self._client.start_forwarding(self)
-
-
-def _enable_keepalive(connection: socket.socket) -> None:
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in KEEPALIVE:
-        if hasattr(socket, name):  # not on every system
-            connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

@@ -8,6 +8,7 @@ from functools import partial
 from random import Random
 from threading import Thread
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
 
 from opentelemetry.context import Context
 from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter
@@ -19,6 +20,7 @@ from opentelemetry.trace import SpanKind, get_current_span, set_span_in_context
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from etcdpy.auth import AuthError
+from etcdpy.cluster.urls import is_loopback
 from etcdpy.config.validation import SAMPLING_RATE_MAX
 from etcdpy.proto.rpc_pb2 import LeaseGrantRequest
 from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error
@@ -67,7 +69,7 @@ class Tracing:
             resource=OTELResourceDetector().detect().merge(Resource(attributes)),
             shutdown_on_exit=False,
         )
-        self._exporter = OTLPSpanExporter(config.distributed_tracing_address, insecure=True)
+        self._exporter = _open_exporter(config.distributed_tracing_address)
         self._provider.add_span_processor(BatchSpanProcessor(self._exporter))
         self._call_tracer = self._provider.get_tracer(*CALL_SCOPE)
         self._tracer = self._provider.get_tracer(SCOPE)
@@ -224,3 +226,13 @@ def _server_address(call: Call) -> dict[str, str | int]:
     if isinstance(address, tuple):
         return {"server.address": address[0], "server.port": address[1]}
     return {"server.address": str(address or "")}
+
+
+def _open_exporter(address: str) -> OTLPSpanExporter:
+    """Create the exporter. As in Go, `http_proxy` and `https_proxy` do not apply to this machine."""
+    try:
+        host = urlsplit(address if "://" in address else f"//{address}").hostname or "localhost"
+    except ValueError:
+        host = ""
+    options: Any = (("grpc.enable_http_proxy", int(not is_loopback(host))),)
+    return OTLPSpanExporter(address, insecure=True, channel_options=options)

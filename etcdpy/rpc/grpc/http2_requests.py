@@ -9,6 +9,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from etcdpy.http1.messages import Body, Request
+from etcdpy.http1.request_heads import escape_non_ascii
 from etcdpy.http2 import ErrorCode
 from etcdpy.rpc.grpc.call import WRITABLE_BYTES
 
@@ -34,7 +35,8 @@ class Http2Request(Request):
         if headers.authority:
             fields["host"] = headers.authority
         body = Body(headers.content_length, self._resume_body)
-        super().__init__(headers.method, headers.path, fields, body, connection.transport)
+        target = escape_non_ascii(headers.path.encode("latin-1"))
+        super().__init__(headers.method, target, fields, body, connection.transport)
         self._connection = connection
         self._stream_id = stream_id
         self._is_paused = False

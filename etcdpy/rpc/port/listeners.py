@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy.durations import duration_text
-from etcdpy.http1.listening import close_listeners, existing_addresses, start_listeners
+from etcdpy.http1.listening import bind_url, close_listeners, start_listeners
 from etcdpy.http1.server import HttpServer
 from etcdpy.http2 import Limits
 from etcdpy.memory import memory_bytes
@@ -160,14 +160,7 @@ class Listeners:
             self._paths.append(url.address)
             self._servers.append(server)
             return str(url)
-        server = await self._loop.create_server(
-            factory,
-            await existing_addresses(url.host),
-            url.port,
-            start_serving=False,
-            backlog=BACKLOG,
-            reuse_port=self._config.socket_reuse_port or None,
-        )
+        server = await bind_url(factory, url, self._config, backlog=BACKLOG)
         self._servers.append(server)
         return f"{url.scheme}://{_host_port(url.host, server.sockets[0])}"
 

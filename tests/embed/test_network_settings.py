@@ -1,0 +1,55 @@
+"""What a member takes over from Go's network library: TCP keepalive, and no proxy for its own machine."""
+
+import socket
+from contextlib import suppress
+from pathlib import Path
+
+from etcdpy import embed
+from etcdpy.client import Client
+from etcdpy.cluster.urls import Url
+from etcdpy.logs.logger import Logger
+from tests.rpc.listening import on_both_loops
+from tests.support.inprocess import configurations
+from tests.support.programs import Kind
+from tests.support.server import Server
+from tests.support.span_receiver import SpanReceiver
+from tests.support.waiting import wait_until
+
+
+def keepalive_of_other_end(client):
+    """Return the keepalive options of the socket in this process that `client` is connected to."""
+    for descriptor in [int(path.name) for path in Path("/dev/fd").iterdir() if path.is_socket()]:
+        with suppress(OSError), socket.fromfd(descriptor, socket.AF_INET, socket.SOCK_STREAM) as one:
+            if (one.getpeername(), one.getsockname()) == (client.getsockname(), client.getpeername()):
+                is_on = one.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+                return bool(is_on), one.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL)
+    return None
+
+
+@on_both_loops
+async def test_accepted_sockets_have_keepalive(tmp_path):
+    (config,) = configurations(tmp_path, 1)
+    server = await embed.start(config, Logger.silent())
+    try:
+        for url in (*map(Url, server.client_urls), *config.listen_peer_urls):
+            with socket.create_connection((url.host, url.port)) as client:
+                await wait_until(lambda: keepalive_of_other_end(client))
+                assert keepalive_of_other_end(client) == (True, 15)
+    finally:
+        await server.stop()
+
+
+def test_spans_for_a_loopback_collector_avoid_the_proxy(candidate, tmp_path):
+    with SpanReceiver() as receiver, socket.socket() as proxy:
+        proxy.bind(("127.0.0.1", 0))  # it refuses connections
+        variables = ("no_proxy=", "no_grpc_proxy=", f"http_proxy=http://127.0.0.1:{proxy.getsockname()[1]}")
+        kind = Kind("proxied", ("env", "-u", "https_proxy", *variables, *candidate.command))
+        flags = [
+            "--enable-distributed-tracing",
+            f"--distributed-tracing-address={receiver.address}",
+            "--distributed-tracing-sampling-rate=1000000",
+        ]
+        with Server(kind, tmp_path, flags) as server, Client(server.endpoint) as client:
+            client.put("a", "b")
+            server.stop()
+        assert "KV/Put" in "".join(receiver.traces().values())
