@@ -124,7 +124,7 @@ def build(extensions: list[Extension]) -> None:
 
 def main() -> None:
     os.chdir(ROOT)
-    compiles = MUST_COMPILE or (PURE == "" and can_compile())
+    compiles = MUST_COMPILE or (PURE == "" and sys.platform != "win32" and can_compile())
     if not compiles or not is_building():
         setup(
             setup_requires=["mypy>=2", "types-protobuf"] if compiles else [],

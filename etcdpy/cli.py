@@ -13,6 +13,11 @@ import socket
 import sys
 from typing import TYPE_CHECKING
 
+from etcdpy.systems import NEEDS_UNIX, is_unix
+
+if not is_unix():
+    raise SystemExit(NEEDS_UNIX.format("The etcdpy server"))
+
 from etcdpy.config import help as config_help
 from etcdpy.config import validation as config_rules
 from etcdpy.config.sources import (

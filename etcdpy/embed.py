@@ -19,6 +19,10 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from etcdpy.systems import NEEDS_UNIX, is_unix
+
+if not is_unix():
+    raise ImportError(NEEDS_UNIX.format("etcdpy.embed"))
 if not __debug__:
     raise RuntimeError("etcdpy keeps its invariants as assertions; do not run it with -O")
 

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import errno
 import os
-import sys
 from threading import Event, Thread
 from typing import TYPE_CHECKING, Final
 
-if sys.platform != "win32":  # the client library also runs there
+from etcdpy.systems import is_unix
+
+if _HAS_FCNTL := is_unix():  # `etcdpyctl` also runs on Windows
     import fcntl
 
 if TYPE_CHECKING:
@@ -89,7 +90,7 @@ class BackgroundSync:
 
 def _try_full_sync(descriptor: int) -> bool:
     """Sync with `F_FULLFSYNC`. Return False if the system or the file system does not have it."""
-    command = None if sys.platform == "win32" else getattr(fcntl, "F_FULLFSYNC", None)
+    command = getattr(fcntl, "F_FULLFSYNC", None) if _HAS_FCNTL else None
     if command is None:
         return False
     try:

@@ -7,6 +7,7 @@ import os
 import resource
 import signal
 import socket
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 if TYPE_CHECKING:
@@ -18,6 +19,8 @@ T = TypeVar("T")
 
 # The signals that stop a server, with the names that Go writes to the log.
 SIGNAL_NAMES = {signal.SIGINT: "interrupt", signal.SIGTERM: "terminated"}
+# OPEN_MAX. macOS reports an infinite hard limit, and may refuse a soft limit above this one.
+MACOS_DESCRIPTORS_MAX = 10_240
 
 
 def run(program: Coroutine[Any, Any, T]) -> T:
@@ -61,8 +64,11 @@ def raise_descriptor_limit() -> None:
     one. Only for a process that runs nothing else.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    for wanted in (hard, MACOS_DESCRIPTORS_MAX):
+        if soft != hard and (wanted == hard or wanted > soft):
+            with suppress(ValueError, OSError):
+                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+                return
 
 
 def notify_init(log: Logger) -> None:

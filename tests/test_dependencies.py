@@ -53,6 +53,11 @@ def test_releases_with_known_faults_are_excluded(name, version, platform):
     assert version not in wanted.specifier
 
 
+def test_windows_needs_no_package_that_it_lacks():
+    (uvloop,) = [one for one in map(Requirement, PROJECT["dependencies"]) if one.name == "uvloop"]
+    assert not uvloop.marker.evaluate({"sys_platform": "win32"})
+
+
 @pytest.mark.cluster
 def test_a_blocking_client_reconnects_after_a_failed_call(candidate, tmp_path):
     with Server(candidate, tmp_path) as server, Client(server.endpoint, timeout=30) as client:

@@ -6,6 +6,7 @@ network or the disk are not part of this module.
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
 
 from etcdpy.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, effective_cost
@@ -295,6 +296,8 @@ def _check_start(config: Config) -> None:
             raise ConfigError(
                 f"cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
             )
+    if config.memory_mlock and sys.platform != "linux":
+        raise ConfigError("--memory-mlock works only on Linux; remove it")
     config.create_tokens()  # raises if its options are invalid or its keys cannot be read
     _ = config.compaction_retention  # raises if it is invalid
 

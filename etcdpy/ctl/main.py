@@ -56,7 +56,10 @@ def run() -> None:
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(encoding="utf-8", errors=stream.errors, newline="\n")  # as Go, on any system
     code = main()
-    sys.stdout.flush()
+    try:
+        sys.stdout.flush()
+    except OSError:
+        code = code or EXIT_ERROR
     sys.stderr.flush()
     os._exit(code)
 

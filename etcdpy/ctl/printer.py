@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import sys
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commandline.errors import EXIT_BAD_FEATURE, CommandError
+from etcdpy.commandline.errors import EXIT_BAD_FEATURE, EXIT_ERROR, CommandError
 from etcdpy.commandline.go_text import json_text
 from etcdpy.commandline.table import table_text
 
@@ -82,10 +84,19 @@ class Printer:
 
 
 def write(text: bytes | str) -> None:
-    """Write to standard output and flush it, because another program may be waiting for the output."""
-    sys.stdout.flush()
-    sys.stdout.buffer.write(text.encode("utf-8", "surrogateescape") if isinstance(text, str) else text)
-    sys.stdout.buffer.flush()
+    """Write to standard output and flush it, because another program may be waiting for the output.
+
+    Raises CommandError.
+    """
+    data = text.encode("utf-8", "surrogateescape") if isinstance(text, str) else text
+    try:
+        sys.stdout.flush()
+        sys.stdout.buffer.write(data)
+        sys.stdout.buffer.flush()
+    except OSError as error:
+        if error.errno in (errno.EPIPE, errno.EINVAL):  # how Windows reports that the reader has exited
+            os._exit(EXIT_ERROR)
+        raise CommandError(f"write /dev/stdout: {(error.strerror or '').lower()}") from error
 
 
 def _hex(value: bytes) -> bytes:

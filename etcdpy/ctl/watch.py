@@ -233,5 +233,6 @@ def _wait_for_exit(process: subprocess.Popen[bytes], may_continue: Callable[[], 
         with contextlib.suppress(subprocess.TimeoutExpired):
             process.wait(TERMINATION_SECONDS)
     finally:
-        process.kill()
+        if process.poll() is None:
+            process.kill()
         process.wait()

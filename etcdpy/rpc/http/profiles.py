@@ -120,7 +120,7 @@ def memory_statistics() -> dict[str, object]:
 def _peak_bytes() -> int:
     import resource
 
-    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
 
 
 class _exclusive:  # noqa: N801  # used as a statement
