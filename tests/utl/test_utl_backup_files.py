@@ -2,6 +2,7 @@
 
 import bz2
 import gzip
+import importlib
 import io
 import lzma
 import os
@@ -255,7 +256,7 @@ def test_program_decompresses_if_python_cannot(sample, utl, monkeypatch, program
 
 def test_zstd_module_decompresses(sample, utl, monkeypatch):
     monkeypatch.setenv("PATH", "")
-    zstd = pytest.importorskip("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
+    zstd = importlib.import_module("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
     check_decoder(sample, utl, zstd.compress(sample["snapshot"]))
 
 
