@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from google.protobuf.message import DecodeError
 from google_crc32c import extend
@@ -58,6 +58,16 @@ class Status(NamedTuple):
     total_keys: int
     total_size: int
     version: str
+
+
+class KeySet(Protocol):
+    """Counts the keys that exist. A `set` does, but needs memory for each."""
+
+    def add(self, key: bytes, /) -> None: ...
+
+    def discard(self, key: bytes, /) -> None: ...
+
+    def __len__(self) -> int: ...
 
 
 def append_digest(pages: Iterable[bytes]) -> Iterator[bytes]:
@@ -120,11 +130,12 @@ def read_status(reader: BoltFile) -> Status:
     return summarize(sources, reader.size_bytes)
 
 
-def summarize(buckets: Buckets, size_bytes: int) -> Status:
+def summarize(buckets: Buckets, size_bytes: int, keys: KeySet | None = None) -> Status:
     """Return the status of a snapshot with these buckets. Raises CorruptFile."""
     checksum = revision = 0
     version = b""
-    keys: set[bytes] = set()
+    if keys is None:
+        keys = set()
     for bucket in sorted(buckets):
         checksum = extend(checksum, bucket)
         for name, value in buckets[bucket]():
@@ -136,7 +147,7 @@ def summarize(buckets: Buckets, size_bytes: int) -> Status:
     return Status(checksum, revision, len(keys), size_bytes, version.decode("ascii", "replace"))
 
 
-def _update_keys(name: bytes, value: bytes, keys: set[bytes]) -> int:
+def _update_keys(name: bytes, value: bytes, keys: KeySet) -> int:
     """Add the key of a record to `keys`, or remove it for a tombstone. Return the revision of the record."""
     if len(name) not in (_REVISION_BYTES, _TOMBSTONE_BYTES):
         raise CorruptFile(f"cannot parse revision key: {name!r} has {len(name)} bytes")

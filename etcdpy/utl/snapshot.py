@@ -7,6 +7,7 @@ snapshot and the database are at the index of the last change.
 
 from __future__ import annotations
 
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -30,6 +31,7 @@ from etcdpy.utl.database import (
     write_database,
 )
 from etcdpy.utl.file_kind import damaged
+from etcdpy.utl.live_keys import LiveKeys
 from etcdpy.utl.lock import lock_database
 from etcdpy.utl.output import ResultValue, check_format, log_info, print_result
 
@@ -67,8 +69,8 @@ def status(arguments: Sequence[str], options: Options) -> None:
 def _read_status(path: Path) -> bolt.Status:
     """Return the status of a file. A database of etcdpy has that of its snapshot, but its own size."""
     try:
-        with open_backup(path) as contents:
-            return bolt.summarize(contents.buckets, contents.size_bytes)
+        with open_backup(path) as contents, closing(LiveKeys()) as keys:
+            return bolt.summarize(contents.buckets, contents.size_bytes, keys)
     except bolt.CorruptFile as error:
         raise CommandError(f"snapshot file integrity check failed. 1 errors found.\n{error}") from error
 
