@@ -37,6 +37,10 @@ class RoleEmpty(AuthError):
     """RoleAdd with an empty name."""
 
 
+class NameTooLong(AuthError):
+    """UserAdd or RoleAdd with a name that does not fit into a snapshot."""
+
+
 class AuthFailed(AuthError):
     """Unknown user or wrong password."""
 

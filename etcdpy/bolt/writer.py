@@ -321,8 +321,10 @@ def _encode_elements(
     assert all(map(lt, [b"", *keys], keys)), f"a key after {keys[0]!r} is empty or out of order"
     sizes = list(map(len, parts[: 2 * count]))
     if (longest := max(sizes[::2], default=0)) > KEY_BYTES_MAX:
+        start_text = max(keys[:count], key=len)[:20].decode(errors="replace")
         raise KeyTooLong(
-            f"a name of {longest} bytes does not fit into etcd's format ({KEY_BYTES_MAX} at most)"
+            f"the name {start_text!r}... has {longest} bytes, and etcd's format allows {KEY_BYTES_MAX}: "
+            "delete the user or role with that name"
         )
     assert offsets[count] <= VALUE_BYTES_MAX, f"{offsets[count]} bytes at once"
     # In the leaf [start, end), end - i elements and i - start records lie between element i and its key.

@@ -9,7 +9,8 @@ import pytest
 
 from etcdpy import bolt
 from etcdpy.backend import ETCD_BUCKETS, NAMES, Bucket
-from etcdpy.client import prefix
+from etcdpy.client import EtcdError, prefix
+from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.rpc.grpc.errors import Code
 from etcdpy.rpc.services.maintenance import Maintenance
 from etcdpy.server.errors import Stopped, TooManyRequests
@@ -86,10 +87,25 @@ async def paused_compaction_of(server, client, **kind):
 
 @with_member
 async def test_a_name_that_bbolt_cannot_store_fails_only_the_snapshot(server, client):
-    server.member.state.backend.put(Bucket.AUTH_ROLES, b"r" * 40_000, b"")
-    with pytest.raises(SnapshotAborted, match="40000 bytes"):
+    """A member of an earlier release may propose it."""
+    name = "r" * 40_000
+    server.member.propose_internal("auth_role_add", pb.AuthRoleAddRequest(name=name))
+    await client.put("after", "the role")
+    with pytest.raises(SnapshotAborted, match=r"40000 bytes.*delete the user or role"):
         await open_snapshot(server)
-    await client.put("still", "serving")
+    await client.role_delete(name)
+    assert not read_rest(await open_snapshot(server))[b"authRoles"]
+
+
+@with_member
+async def test_only_names_that_fit_into_a_snapshot_are_accepted(server, client):
+    longest = "\xe9" * 16_384
+    for add in (client.role_add, lambda name: client.user_add(name, None)):
+        await add(longest)
+        with pytest.raises(EtcdError, match="name is longer than 32768 bytes"):
+            await add(longest + "x")
+    found = read_rest(await open_snapshot(server))
+    assert list(found[b"authRoles"]) == list(found[b"authUsers"]) == [longest.encode()]
 
 
 @with_member

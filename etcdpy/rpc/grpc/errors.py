@@ -11,6 +11,7 @@ from enum import IntEnum
 from google.protobuf.message import DecodeError
 
 from etcdpy import auth, backend, cluster, lease, mvcc
+from etcdpy.bolt.page import KEY_BYTES_MAX
 from etcdpy.cluster import membership
 from etcdpy.server import errors
 from etcdpy.server.apply.request_checks import TXN_LEVELS_MAX
@@ -136,6 +137,7 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
     auth.RoleAlreadyExist: (_FAILED, "etcdserver: role name already exists"),
     auth.RoleNotFound: (_FAILED, "etcdserver: role name not found"),
     auth.RoleEmpty: (_INVALID, "etcdserver: role name is empty"),
+    auth.NameTooLong: (_INVALID, f"etcdserver: user or role name is longer than {KEY_BYTES_MAX} bytes"),
     auth.AuthFailed: (_INVALID, "etcdserver: authentication failed, invalid user ID or password"),
     auth.PermissionNotGiven: (_INVALID, "etcdserver: permission not given"),
     auth.PermissionDenied: (Code.PERMISSION_DENIED, "etcdserver: permission denied"),

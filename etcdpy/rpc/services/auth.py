@@ -9,7 +9,10 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from etcdpy.auth import NameTooLong
+from etcdpy.bolt.page import KEY_BYTES_MAX
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.names import encode_name
 from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.router import Kind, Method
@@ -29,7 +32,6 @@ PROPOSED = {
     "UserDelete": "auth_user_delete",
     "UserGrantRole": "auth_user_grant_role",
     "UserRevokeRole": "auth_user_revoke_role",
-    "RoleAdd": "auth_role_add",
     "RoleGet": "auth_role_get",
     "RoleList": "auth_role_list",
     "RoleDelete": "auth_role_delete",
@@ -51,6 +53,7 @@ class Auth(Service):
         return [
             *proposed,
             Method(service + "UserAdd", Kind.UNARY, self.user_add),
+            Method(service + "RoleAdd", Kind.UNARY, self.role_add),
             Method(service + "UserChangePassword", Kind.UNARY, self.user_change_password),
             Method(service + "Authenticate", Kind.UNARY, self.authenticate),
         ]
@@ -63,11 +66,18 @@ class Auth(Service):
     def user_add(self, call: Call, data: bytes) -> None:
         """Add a user, with a password that may be empty, or without one."""
         request = decode_request(pb.AuthUserAddRequest, data)
+        _check_new_name(request.name)
         if request.options.no_password:
             request.password = ""  # it is not used, and must not be written to the log
             self.propose(call, "auth_user_add", request)
         else:
             self._hash_and_propose(call, "auth_user_add", request)
+
+    def role_add(self, call: Call, data: bytes) -> None:
+        """Add a role without permissions."""
+        request = decode_request(pb.AuthRoleAddRequest, data)
+        _check_new_name(request.name)
+        self.propose(call, "auth_role_add", request)
 
     def user_change_password(self, call: Call, data: bytes) -> None:
         """Change the password of a user. A request without a password may have one hashed by the client."""
@@ -95,3 +105,12 @@ class Auth(Service):
 
     def _propose(self, kind: str, call: Call, data: bytes) -> None:
         self.propose(call, kind, decode_request(REQUEST_TYPES[kind], data))
+
+
+def _check_new_name(name: str) -> None:
+    """Refuse a name that is too long for a bbolt key. No snapshot can have it, and it ends members of etcd.
+
+    Applying an entry does not check this, because members of earlier releases would then have another state.
+    """
+    if len(encode_name(name)) > KEY_BYTES_MAX:
+        raise NameTooLong
