@@ -1,23 +1,18 @@
 """`Backend`, the member's database: ordered buckets of bytes, with writes that are flushed in batches.
 
-Reads look at three layers. The *open* batch gets all writes. The *frozen* batch is being written by the
-committer thread. LMDB has the rest. `flush` freezes the open batch. When its transaction is on disk, the
-event loop thread drops the frozen batch and renews its read transaction in one step, so no read sees a write
-twice or misses it.
+`Layers` has the reads and writes. `flush` freezes the open batch. When its transaction is on disk, the event
+loop thread drops the frozen batch and renews its read transaction in one step, so no read sees a write twice
+or misses it.
 
 The write-ahead log makes writes durable, not the backend. `set_consistent` sets the last raft entry whose
 effects are in the open batch. A flush writes this index in the same transaction, and after a restart the
 later entries are applied again.
-
-All calls come from one thread. An iterator must be finished before the next write.
 """
 
-from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator
-from operator import itemgetter
+from collections.abc import Callable
 from pathlib import Path
 from time import perf_counter
-from typing import Any, Final, Self
+from typing import Final, Self
 
 import lmdb
 
@@ -25,7 +20,8 @@ from etcdpy.backend.batch import Batch
 from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
 from etcdpy.backend.committer import Committer, Done, Job, call_all, ignore, put_rows, write_batch
 from etcdpy.backend.defragment import Copy
-from etcdpy.backend.environment import MAP_BYTES, Database, remove_file
+from etcdpy.backend.defragmenter import Defragmenter
+from etcdpy.backend.environment import MAP_BYTES, Database
 from etcdpy.backend.errors import (
     BackendClosed,
     BackendCorrupt,
@@ -35,10 +31,10 @@ from etcdpy.backend.errors import (
     translate,
 )
 from etcdpy.backend.file_size import estimate_defragmented, estimate_growth
+from etcdpy.backend.layers import Layers
 from etcdpy.backend.long_keys import CHUNK, Row, put_long
 from etcdpy.backend.metrics import BackendMetrics
-from etcdpy.backend.reader import AFTER, PIECE_ROWS_MAX, Reader
-from etcdpy.backend.shelves import MISSING
+from etcdpy.backend.reader import Reader
 from etcdpy.backend.volume import Spare
 
 # A write to a random key of a large store costs one or two pages, and fewer in a larger batch. Therefore the
@@ -48,19 +44,14 @@ PAUSE_RATIO: Final = 4
 PAUSE_S_MAX: Final = 0.25
 OPERATIONS_MAX: Final = 100_000
 
-# The least that a defragmentation leaves free on the volume.
-KEEP_FREE_BYTES_MIN: Final = 1 << 18
-
-# File of a defragmentation in progress.
-COPY_SUFFIX: Final = ".tmp"
-
 CallSoon = Callable[[Callable[[], None]], object]
 
 
-class Backend:
-    """The database of one member: LMDB, and the open and the frozen batch of writes.
+class Backend(Layers):
+    """The database of one member: opens and closes the file, and flushes the batches to it.
 
     Attributes:
+        database: the current file. Only this package uses it.
         size_bytes: size of the file. Like the other sizes, it does not include unflushed changes.
         quota_bytes: the size that counts towards the quota (see `Tally`). Only a defragmentation lowers it.
         live_bytes: the part of `quota_bytes` that has data, including the history that is not compacted.
@@ -78,26 +69,19 @@ class Backend:
         on_failure: Callable[[BackendError], None],
         metrics: BackendMetrics | None = None,
     ) -> None:
+        self.database = Database(path, map_bytes, sync=sync)
+        super().__init__(self.database)
         self.path = path
         self.metrics = BackendMetrics() if metrics is None else metrics
         self.batch_interval_s = batch_interval_s
         self.batch_operations_max = batch_operations_max
-        self._map_bytes = map_bytes
         self._on_failure = on_failure
         self.failure: BackendError | None = None
         """Why nothing can be written any more, None if there was no error."""
         self._closed = False
-        self._open = Batch()
-        self._frozen = Batch()
-        self._hidden: Batch | None = None  # the open batch of the other view, while writes are staged
         self._flushing = False
         self._flush_job: Job | None = None
-        self._copy: Copy | None = None
-        self._copy_started = 0.0
-        self._old_files = 0
-        self._keep_free_bytes = KEEP_FREE_BYTES_MIN
         self._spare = Spare(path.parent)
-        self._defragmentations: list[Done] = []
         self._pages_in_use: int | None = None  # counted on demand, once per flush
         self._waiting: list[Done] = []
         self._flushed_at = 0.0
@@ -106,17 +90,16 @@ class Backend:
         self.flushed_batches = 0
         """Number of batches on disk."""
         self._observer: Callable[[Database], None] | None = None
-        self._use(Database(path, map_bytes, sync=sync))
+        self._read_sizes()
         try:
             self.consistent_index = self._stored_number(CONSISTENT_INDEX)
             self.consistent_term = self._stored_number(TERM)
         except (BackendCorrupt, lmdb.Error):
             self._close_database()
             raise
-        self._copy_path = path.with_name(path.name + COPY_SUFFIX)
-        remove_file(self._copy_path)
         self._flushed_index = self.consistent_index
         self._committer = None if call_soon is None else Committer(call_soon)
+        self._defragmenter = Defragmenter(path, map_bytes, self._committer)
 
     @classmethod
     def open(
@@ -168,8 +151,7 @@ class Backend:
         self._closed = True
         if self._committer is not None:
             self._committer.close()
-        if self._copy is not None:
-            self._copy.close()
+        self._defragmenter.close()
         self._spare.release()
         self._close_database()
 
@@ -180,10 +162,7 @@ class Backend:
         """
         if self.failure is None:
             self.failure = BackendClosed(f"{self.path} was closed or replaced")
-        if self._copy is not None:
-            self._copy.cancel()
-            if self._committer is not None:
-                self._committer.drain()
+        self._defragmenter.cancel()
 
     def stop_writing(self) -> None:
         """Prevent further flushes, because the latest changes may be inconsistent after an error."""
@@ -196,144 +175,7 @@ class Backend:
 
     def _close_database(self) -> None:
         self._reader.close()
-        self._database.close()
-
-    # ---- reads and writes
-
-    def get(self, bucket: int, key: bytes) -> bytes | None:
-        value = self._open_values[bucket].get(key, MISSING)
-        if value is MISSING:
-            if self._has_shelves:
-                value = self._changed_value(bucket, key)
-            else:
-                value = self._frozen_values[bucket].get(key, MISSING)
-            if value is MISSING:
-                if 0 < len(key) <= CHUNK:
-                    # Equals `Reader.get`, without the call: this is part of every request.
-                    value = self._read(key, None, self._dbs[bucket])
-                else:
-                    value = self._reader.get(bucket, key)
-        return value
-
-    def get_many(self, bucket: int, keys: list[bytes]) -> list[bytes | None]:
-        """Return the values of many keys. This is fastest if the bucket has no unflushed changes."""
-        if not len(self._open.overlays[bucket]) and not len(self._frozen.overlays[bucket]):
-            return self._reader.get_many(bucket, keys)
-        return [self.get(bucket, key) for key in keys]
-
-    def put(self, bucket: int, key: bytes, value: bytes) -> None:
-        assert key, "a key has at least one byte"
-        self._open_values[bucket][key] = value
-
-    def delete(self, bucket: int, key: bytes) -> None:
-        self._open_values[bucket][key] = None
-
-    def items(self, bucket: int, start: bytes = b"", end: bytes | None = None) -> Iterator[Row]:
-        """Iterate over the keys and values of [start, end) in order. `end=None` means to the last key."""
-        for rows in self.pieces(bucket, start, end):
-            yield from rows
-
-    def pieces(
-        self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
-    ) -> Iterator[list[Row]]:
-        """Iterate like `items`, but in lists of rows, which is faster."""
-        changed = self._changed_keys(bucket, start, end)
-        if not changed:
-            yield from self._reader.pieces(bucket, start, end, first_rows)
-            return
-        low = 0
-        for rows in self._reader.pieces(bucket, start, end, first_rows):
-            # Changed keys after the last row of this piece belong to a later one.
-            high = bisect_right(changed, rows[-1][0], low)
-            if high > low:
-                merged = self._merged(bucket, rows, changed[low:high])
-                low = high
-                if merged:
-                    yield merged
-            else:
-                yield rows
-        rest = self._merged(bucket, [], changed[low:])
-        if rest:
-            yield rest
-
-    def page(
-        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
-    ) -> tuple[list[Row], bytes | None]:
-        """Return the first rows of [start, end), about `rows_max`, and the start of the next page or None.
-
-        For reads that continue after other work. No transaction stays open between two pages, so each page
-        has the current rows.
-        """
-        stored = next(self._reader.pieces(bucket, start, end, rows_max), [])
-        is_short = len(stored) < min(rows_max, PIECE_ROWS_MAX) and not self._reader.has_long_keys
-        next_start = stored[-1][0] + AFTER if stored and not is_short else None
-        changed = self._changed_keys(bucket, start, end if next_start is None else next_start, rows_max + 1)
-        if len(changed) > rows_max:
-            # New keys between two stored ones may be many more than a page.
-            next_start = changed[rows_max]
-            del changed[rows_max:]
-            del stored[bisect_left(stored, next_start, key=itemgetter(0)) :]
-        return self._merged(bucket, stored, changed), next_start
-
-    def value_page(
-        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
-    ) -> tuple[list[bytes], bytes | None]:
-        """As `page`, but return only the values.
-
-        Takes half the time if the range has no unflushed changes.
-        """
-        if self._reader.has_long_keys or self._changed_keys(bucket, start, end, 1):
-            rows, next_start = self.page(bucket, start, end, rows_max)
-            return [value for _, value in rows], next_start
-        return self._reader.value_page(bucket, start, end, rows_max)
-
-    def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:
-        """Return the last row of [start, end). For buckets without long keys."""
-        found: Row | None = None
-        for row in self._reader.descend(bucket, start, end):
-            value = self.get(bucket, row[0])
-            if value is not None:
-                found = (row[0], value)
-                break
-        for batch in (self._frozen, self._open):
-            for key in reversed(batch.overlays[bucket].keys(start, end)):
-                if found is not None and key <= found[0]:
-                    break
-                value = self.get(bucket, key)
-                if value is not None:
-                    found = (key, value)
-                    break
-        return found
-
-    def last(self, bucket: int) -> Row | None:
-        """Return the last row of a bucket without long keys."""
-        return self.floor(bucket, b"", b"\xff" * CHUNK)
-
-    # ---- staged writes
-
-    def begin_staging(self) -> None:
-        """Start a second open batch, for the writes of one entry that is applied in steps.
-
-        Reads, writes and flushes use one of the two at a time. The caller must not flush the staged one, nor
-        write to the other.
-        """
-        assert self._hidden is None, "writes are staged already"
-        assert self._open.is_empty, "the backend has to be flushed before writes are staged"
-        self._hidden = Batch()
-
-    def switch_view(self) -> None:
-        """Continue with the other open batch."""
-        hidden = self._hidden
-        assert hidden is not None, "no writes are staged"
-        self._open.shelve()
-        self._hidden, self._open = self._open, hidden
-        self._use_batches()
-
-    def end_staging(self) -> None:
-        """Keep only the staged batch, which must be the current one."""
-        assert self._hidden is not None, "no writes are staged"
-        assert self._hidden.is_empty, "something was written beside the staged batch"
-        self._hidden = None
+        self.database.close()
 
     # ---- batches
 
@@ -341,16 +183,6 @@ class Backend:
         """Note that the open batch has the effects of all raft entries up to `index`."""
         self.consistent_index = index
         self.consistent_term = term
-
-    @property
-    def pending_operations(self) -> int:
-        """Number of operations that are not on disk yet."""
-        return self._open.operations + self._frozen.operations
-
-    @property
-    def open_operations(self) -> int:
-        """Number of operations that wait for the next flush."""
-        return self._open.operations
 
     @property
     def is_flushing(self) -> bool:
@@ -403,7 +235,7 @@ class Backend:
 
     def _writer(self) -> Callable[[Batch], None]:
         """Return a function that writes a batch to the database, and to the copy during a defragmentation."""
-        database, copy, metrics = self._database, self._copy, self.metrics
+        database, copy, metrics = self.database, self._defragmenter.copy, self.metrics
 
         def write(batch: Batch) -> None:
             began = perf_counter()
@@ -421,7 +253,10 @@ class Backend:
         return write
 
     def _make_room(self, copy: Copy | None) -> bool:
-        """Free space for a batch that has found the disk full. Return False if nothing is left to free."""
+        """Free disk space after a write has failed for lack of it. Return False if there was none to free.
+
+        The first call removes the unfinished copy of a defragmentation, and the next one the spare file.
+        """
         if copy is None or not copy.can_be_discarded:
             return self._spare.release()
         copy.discard(BackendFull(f"{self.path.parent}: no space for the database beside its copy"))
@@ -455,7 +290,7 @@ class Backend:
         assert not self._open_values[bucket], f"bucket {bucket} has unflushed changes"
         if not rows:
             return
-        database = self._database
+        database = self.database
         db, short = database.buckets[bucket], rows
         if any(len(key) > CHUNK for key, _ in rows):
             short = [row for row in rows if len(row[0]) <= CHUNK]
@@ -474,13 +309,12 @@ class Backend:
         except lmdb.Error as error:
             raise translate(error, self.path) from error
         database.tally = tally
-        self._reader.close()
         self._renew_reader()
 
     def sync(self) -> None:
         """Fsync all flushes so far, for a backend that was opened with `sync=False`."""
         try:
-            self._database.env.sync(True)
+            self.database.env.sync(True)
         except lmdb.Error as error:
             raise translate(error, self.path) from error
 
@@ -508,7 +342,7 @@ class Backend:
         """Continue with the new state of the database. After an error, nothing can be written any more."""
         self._flushing = False
         if error is not None:
-            self._fail(error)
+            self.fail(error)
             return
         self._flushed_index = self._frozen.consistent_index or self._flushed_index
         self.flushed_batches = self._frozen_batches
@@ -516,10 +350,9 @@ class Backend:
             self._committer.submit(self._frozen.discard, ignore)
         self._frozen = Batch()
         self._use_batches()
-        self._reader.close()
         self._renew_reader()
 
-    def _fail(self, error: BackendError) -> None:
+    def fail(self, error: BackendError) -> None:
         """Note that nothing can be written any more."""
         if self.failure is None:
             self.failure = error
@@ -533,84 +366,21 @@ class Backend:
         Reads and writes continue meanwhile (see `Copy`). `done(error)` is called on the event loop thread.
         Open views keep the old file until they are closed.
         """
-        if self.failure is not None:
-            done(self.failure)
-            return
-        self._defragmentations.append(done)
-        if self._copy is None:
-            self._begin_copy()
+        self._defragmenter.add(self, done)
 
     @property
     def is_defragmenting(self) -> bool:
         """Whether a copy, or the file that it has replaced, occupies space."""
-        return self._copy is not None or self._old_files > 0
+        return self._defragmenter.is_busy
 
     def keep_free(self, size_bytes: int) -> None:
         """Let defragmentations fail before they leave less than this on the volume."""
-        self._keep_free_bytes = max(size_bytes, KEEP_FREE_BYTES_MIN)
-        if self._copy is not None:
-            self._copy.keep_free_bytes = self._keep_free_bytes
+        self._defragmenter.keep_free(size_bytes)
 
-    def _begin_copy(self) -> None:
-        self._copy_started = perf_counter()
-        self.metrics.defragmenting = 1
-        self._copy = copy = Copy(
-            self._database,
-            self.path,
-            self._copy_path,
-            self._map_bytes,
-            self.defragmented_bytes,
-            self._keep_free_bytes,
-        )
-        if self._committer is not None:
-            self._committer.submit(copy.step, self._copied)
-            return
-        try:
-            while not copy.is_placed:
-                copy.step()
-        except BackendError as failure:
-            self._copied(failure)
-        else:
-            self._copied(None)
-
-    def _copied(self, error: BackendError | None) -> None:
-        """Start the next step of the copy, or finish the defragmentation."""
-        copy = self._copy
-        assert copy is not None, "no copy is in progress"
-        error = self.failure or error
-        if error is None and not copy.is_placed:
-            assert self._committer is not None, "a copy without a committer is complete at once"
-            self._committer.submit(copy.step, self._copied)
-            return
-        if error is None:
-            self._switch_to(copy.database)
-        elif not self._closed:
-            copy.close()
-            if copy.is_placed:
-                self._fail(error)
-        self._copy = None
-        self.metrics.defragmenting = 0
-        self.metrics.defragments_s.observe(perf_counter() - self._copy_started)
-        done = self._defragmentations.pop(0)
-        waiting, self._defragmentations = self._defragmentations, []
-        if error is None and self._committer is not None:
-            # The caller expects the space of the old file to be free.
-            self._old_files += 1
-            self._committer.submit(lambda: None, lambda _: self._old_file_closed(done))
-        else:
-            done(error)
-        for other in waiting:
-            self.defragment(other)
-
-    def _old_file_closed(self, done: Done) -> None:
-        self._old_files -= 1
-        done(None)
-
-    def _switch_to(self, database: Database) -> None:
+    def switch_to(self, database: Database) -> None:
         """Use the copy from now on. It has all rows of the old file, and the writes in progress."""
-        old = self._database
-        self._reader.close()
-        self._use(database)
+        old, self.database = self.database, database
+        self._renew_reader()
         if self._committer is None:
             old.retire()
         else:  # the thread may still be writing to it, and unmapping a large file takes long
@@ -623,19 +393,19 @@ class Backend:
         """Size of the pages that contain data. The others are free for later writes."""
         if self._pages_in_use is None:
             self._pages_in_use = self._reader.pages_in_use()
-        return self._pages_in_use * self._database.page_bytes
+        return self._pages_in_use * self.database.page_bytes
 
     @property
     def defragmented_bytes(self) -> int:
         """Estimated size of the file after a defragmentation."""
-        return estimate_defragmented(self._reader, self._database.tally, self.size_in_use_bytes)
+        return estimate_defragmented(self._reader, self.database.tally, self.size_in_use_bytes)
 
     @property
     def growth_bytes(self) -> int:
         """Estimate of what the unflushed changes will add to the file."""
         free_bytes = self.size_bytes - self.size_in_use_bytes
         return estimate_growth(
-            self._database, self._reader, [self._frozen, self._open], self.size_bytes, free_bytes
+            self.database, self._reader, [self._frozen, self._open], self.size_bytes, free_bytes
         )
 
     def keep_spare(self) -> None:
@@ -645,46 +415,33 @@ class Backend:
     @property
     def open_readers(self) -> int:
         """Number of open read transactions."""
-        return self._database.open_readers
+        return self.database.open_readers
 
     def view(self) -> Reader:
         """Open a consistent view of what is on disk.
 
         Flush first if it needs the latest writes. Close it after use.
         """
-        return self._database.view()
-
-    def entries(self, bucket: int) -> int:
-        """Return the number of rows of a bucket on disk, without unflushed changes."""
-        return self._reader.entries(bucket)
+        return self.database.view()
 
     def observe_file(self, observer: Callable[[Database], None]) -> None:
         """Call `observer` with the current file: now, and after each flush and defragmentation."""
         self._observer = observer
-        observer(self._database)
-
-    def _use(self, database: Database) -> None:
-        """Use this database from now on."""
-        self._database = database
-        self._dbs: list[Any] = database.buckets
-        self._use_batches()
-        self._renew_reader()
-
-    def _use_batches(self) -> None:
-        """Copy what `get` needs of the open and the frozen batch."""
-        self._open_values = self._open.values
-        self._frozen_values = self._frozen.values
-        self._has_shelves = self._open.shelved + self._frozen.shelved > 0
+        observer(self.database)
 
     def _renew_reader(self) -> None:
-        self._pages_in_use = None
-        self._reader = self._database.reader()
-        self._read = self._reader.read
-        self.size_bytes = self._database.size_bytes
-        tally = self._database.tally
-        self.quota_bytes, self.live_bytes = tally.peak_bytes, tally.live_bytes
+        """Continue with the newest state of the file."""
+        self._reader.close()
+        self._read_from(self.database)
+        self._read_sizes()
         if self._observer is not None:
-            self._observer(self._database)
+            self._observer(self.database)
+
+    def _read_sizes(self) -> None:
+        self._pages_in_use = None
+        self.size_bytes = self.database.size_bytes
+        tally = self.database.tally
+        self.quota_bytes, self.live_bytes = tally.peak_bytes, tally.live_bytes
 
     def _stored_number(self, key: bytes) -> int:
         """Return a number in the META bucket, 0 if it is missing."""
@@ -692,28 +449,3 @@ class Backend:
         if value is not None and len(value) != 8:
             raise BackendCorrupt(f"meta/{key.decode()} has {len(value)} bytes instead of 8")
         return 0 if value is None else int.from_bytes(value, "big")
-
-    def _changed_keys(self, bucket: int, start: bytes, end: bytes | None, limit: int = 0) -> list[bytes]:
-        """Return the first `limit` (0: all) keys in [start, end) with unflushed changes, in order."""
-        changed = self._open.overlays[bucket].keys(start, end, limit)
-        frozen = self._frozen.overlays[bucket].keys(start, end, limit)
-        if frozen:
-            changed = sorted({*changed, *frozen})[: limit or None] if changed else frozen
-        return changed
-
-    def _changed_value(self, bucket: int, key: bytes) -> bytes | None:
-        """Return the unflushed value of a key, None if it is deleted, or `MISSING`."""
-        value = self._open.overlays[bucket].get(key)
-        return self._frozen.overlays[bucket].get(key) if value is MISSING else value
-
-    def _merged(self, bucket: int, rows: list[Row], changed: list[bytes]) -> list[Row]:
-        """Return `rows` with the newer values of the changed keys, which are all in the range of `rows`."""
-        if not changed:
-            return rows
-        merged: dict[bytes, bytes | None] = dict(rows)
-        stored = len(merged)
-        for key in changed:
-            merged[key] = self._changed_value(bucket, key)
-        if len(merged) == stored:
-            return [(key, value) for key, value in merged.items() if value is not None]
-        return [(key, value) for key in sorted(merged) if (value := merged[key]) is not None]

@@ -160,6 +160,10 @@ class Copy:
             remove_file(self._path)
 
     def _check_room(self, needed_bytes: int) -> None:
+        """Raise BackendFull unless `keep_free_bytes` stay free after the copy has grown by `needed_bytes`.
+
+        The error gives the figures for the whole copy, because what it has written is freed again.
+        """
         volume = volume_of(self._path.parent)
         if volume is not None and volume.available_bytes < needed_bytes + self.keep_free_bytes:
             written_bytes = 0 if self._copy is None else self._copy.size_bytes

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy import bolt
 from etcdpy.backend import BackendError, explained
-from etcdpy.backend.backend import COPY_SUFFIX
+from etcdpy.backend.defragmenter import COPY_SUFFIX
 from etcdpy.commandline.errors import CommandError
 from etcdpy.commandline.progress import file_progress
 from etcdpy.durations import duration_text

@@ -123,7 +123,7 @@ class RaftStorage:
 
     @property
     def segment_room(self) -> tuple[int, int]:
-        """See `Log.segment_room`."""
+        """The unused bytes of the log's current file, and the size that its next file will take on disk."""
         return self._log.segment_room
 
     def save_job(self, ready: Ready) -> Callable[[], None] | None:

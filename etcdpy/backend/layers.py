@@ -1,0 +1,222 @@
+"""Reads and writes of a database whose latest changes are still in memory.
+
+Reads look at three layers. The *open* batch gets all writes. The *frozen* batch is being written by the
+committer thread. LMDB has the rest. `Backend` moves the changes from one layer to the next.
+
+All calls come from one thread. An iterator must be finished before the next write.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from operator import itemgetter
+from typing import Any
+
+from etcdpy.backend.batch import Batch
+from etcdpy.backend.environment import Database
+from etcdpy.backend.long_keys import CHUNK, Row
+from etcdpy.backend.reader import AFTER, PIECE_ROWS_MAX
+from etcdpy.backend.shelves import MISSING
+
+
+class Layers:
+    """The rows of a database, with the open and the frozen batch on top.
+
+    It is the base class of `Backend`, not a part of it, so that a read or write is one call.
+    """
+
+    def __init__(self, database: Database) -> None:
+        self._open = Batch()
+        self._frozen = Batch()
+        self._hidden: Batch | None = None  # the open batch of the other view, while writes are staged
+        self._use_batches()
+        self._read_from(database)
+
+    # ---- reads and writes
+
+    def get(self, bucket: int, key: bytes) -> bytes | None:
+        value = self._open_values[bucket].get(key, MISSING)
+        if value is MISSING:
+            if self._has_shelves:
+                value = self._changed_value(bucket, key)
+            else:
+                value = self._frozen_values[bucket].get(key, MISSING)
+            if value is MISSING:
+                if 0 < len(key) <= CHUNK:
+                    # Equals `Reader.get`, without the call: this is part of every request.
+                    value = self._read(key, None, self._dbs[bucket])
+                else:
+                    value = self._reader.get(bucket, key)
+        return value
+
+    def get_many(self, bucket: int, keys: list[bytes]) -> list[bytes | None]:
+        """Return the values of many keys. This is fastest if the bucket has no unflushed changes."""
+        if not len(self._open.overlays[bucket]) and not len(self._frozen.overlays[bucket]):
+            return self._reader.get_many(bucket, keys)
+        return [self.get(bucket, key) for key in keys]
+
+    def put(self, bucket: int, key: bytes, value: bytes) -> None:
+        assert key, "a key has at least one byte"
+        self._open_values[bucket][key] = value
+
+    def delete(self, bucket: int, key: bytes) -> None:
+        self._open_values[bucket][key] = None
+
+    def items(self, bucket: int, start: bytes = b"", end: bytes | None = None) -> Iterator[Row]:
+        """Iterate over the keys and values of [start, end) in order. `end=None` means to the last key."""
+        for rows in self.pieces(bucket, start, end):
+            yield from rows
+
+    def pieces(
+        self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
+    ) -> Iterator[list[Row]]:
+        """Iterate like `items`, but in lists of rows, which is faster."""
+        changed = self._changed_keys(bucket, start, end)
+        if not changed:
+            yield from self._reader.pieces(bucket, start, end, first_rows)
+            return
+        low = 0
+        for rows in self._reader.pieces(bucket, start, end, first_rows):
+            # Changed keys after the last row of this piece belong to a later one.
+            high = bisect_right(changed, rows[-1][0], low)
+            if high > low:
+                merged = self._merged(bucket, rows, changed[low:high])
+                low = high
+                if merged:
+                    yield merged
+            else:
+                yield rows
+        rest = self._merged(bucket, [], changed[low:])
+        if rest:
+            yield rest
+
+    def page(
+        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
+    ) -> tuple[list[Row], bytes | None]:
+        """Return the first rows of [start, end), about `rows_max`, and the start of the next page or None.
+
+        For reads that continue after other work. No transaction stays open between two pages, so each page
+        has the current rows.
+        """
+        stored = next(self._reader.pieces(bucket, start, end, rows_max), [])
+        is_short = len(stored) < min(rows_max, PIECE_ROWS_MAX) and not self._reader.has_long_keys
+        next_start = stored[-1][0] + AFTER if stored and not is_short else None
+        changed = self._changed_keys(bucket, start, end if next_start is None else next_start, rows_max + 1)
+        if len(changed) > rows_max:
+            # New keys between two stored ones may be many more than a page.
+            next_start = changed[rows_max]
+            del changed[rows_max:]
+            del stored[bisect_left(stored, next_start, key=itemgetter(0)) :]
+        return self._merged(bucket, stored, changed), next_start
+
+    def value_page(
+        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
+    ) -> tuple[list[bytes], bytes | None]:
+        """As `page`, but return only the values.
+
+        Takes half the time if the range has no unflushed changes.
+        """
+        if self._reader.has_long_keys or self._changed_keys(bucket, start, end, 1):
+            rows, next_start = self.page(bucket, start, end, rows_max)
+            return [value for _, value in rows], next_start
+        return self._reader.value_page(bucket, start, end, rows_max)
+
+    def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:
+        """Return the last row of [start, end). For buckets without long keys."""
+        found: Row | None = None
+        for row in self._reader.descend(bucket, start, end):
+            value = self.get(bucket, row[0])
+            if value is not None:
+                found = (row[0], value)
+                break
+        for batch in (self._frozen, self._open):
+            for key in reversed(batch.overlays[bucket].keys(start, end)):
+                if found is not None and key <= found[0]:
+                    break
+                value = self.get(bucket, key)
+                if value is not None:
+                    found = (key, value)
+                    break
+        return found
+
+    def last(self, bucket: int) -> Row | None:
+        """Return the last row of a bucket without long keys."""
+        return self.floor(bucket, b"", b"\xff" * CHUNK)
+
+    def entries(self, bucket: int) -> int:
+        """Return the number of rows of a bucket on disk, without unflushed changes."""
+        return self._reader.entries(bucket)
+
+    @property
+    def pending_operations(self) -> int:
+        """Number of operations that are not on disk yet."""
+        return self._open.operations + self._frozen.operations
+
+    @property
+    def open_operations(self) -> int:
+        """Number of operations that wait for the next flush."""
+        return self._open.operations
+
+    # ---- staged writes
+
+    def begin_staging(self) -> None:
+        """Start a second open batch, for the writes of one entry that is applied in steps.
+
+        Reads, writes and flushes use one of the two at a time. The caller must not flush the staged one, nor
+        write to the other.
+        """
+        assert self._hidden is None, "writes are staged already"
+        assert self._open.is_empty, "the backend has to be flushed before writes are staged"
+        self._hidden = Batch()
+
+    def switch_view(self) -> None:
+        """Continue with the other open batch."""
+        hidden = self._hidden
+        assert hidden is not None, "no writes are staged"
+        self._open.shelve()
+        self._hidden, self._open = self._open, hidden
+        self._use_batches()
+
+    def end_staging(self) -> None:
+        """Keep only the staged batch, which must be the current one."""
+        assert self._hidden is not None, "no writes are staged"
+        assert self._hidden.is_empty, "something was written beside the staged batch"
+        self._hidden = None
+
+    # ---- the layers
+
+    def _read_from(self, database: Database) -> None:
+        """Read the newest state of this database from now on. The caller closes the reader before."""
+        self._dbs: list[Any] = database.buckets
+        self._reader = database.reader()
+        self._read = self._reader.read
+
+    def _use_batches(self) -> None:
+        """Copy what `get` needs of the open and the frozen batch."""
+        self._open_values = self._open.values
+        self._frozen_values = self._frozen.values
+        self._has_shelves = self._open.shelved + self._frozen.shelved > 0
+
+    def _changed_keys(self, bucket: int, start: bytes, end: bytes | None, limit: int = 0) -> list[bytes]:
+        """Return the first `limit` (0: all) keys in [start, end) with unflushed changes, in order."""
+        changed = self._open.overlays[bucket].keys(start, end, limit)
+        frozen = self._frozen.overlays[bucket].keys(start, end, limit)
+        if frozen:
+            changed = sorted({*changed, *frozen})[: limit or None] if changed else frozen
+        return changed
+
+    def _changed_value(self, bucket: int, key: bytes) -> bytes | None:
+        """Return the unflushed value of a key, None if it is deleted, or `MISSING`."""
+        value = self._open.overlays[bucket].get(key)
+        return self._frozen.overlays[bucket].get(key) if value is MISSING else value
+
+    def _merged(self, bucket: int, rows: list[Row], changed: list[bytes]) -> list[Row]:
+        """Return `rows` with the newer values of the changed keys, which are all in the range of `rows`."""
+        if not changed:
+            return rows
+        merged: dict[bytes, bytes | None] = dict(rows)
+        stored = len(merged)
+        for key in changed:
+            merged[key] = self._changed_value(bucket, key)
+        if len(merged) == stored:
+            return [(key, value) for key, value in merged.items() if value is not None]
+        return [(key, value) for key in sorted(merged) if (value := merged[key]) is not None]
