@@ -7,6 +7,9 @@ or misses it.
 The write-ahead log makes writes durable, not the backend. `set_consistent` sets the last raft entry whose
 effects are in the open batch. A flush writes this index in the same transaction, and after a restart the
 later entries are applied again.
+
+So a flush that finds the volume full need not end a member. With `waits_for_room` its batch stays frozen,
+reads go on, and `retry_flush` writes it later.
 """
 
 from collections.abc import Callable
@@ -27,6 +30,7 @@ from etcdpy.backend.errors import (
     BackendCorrupt,
     BackendError,
     BackendFull,
+    VolumeFull,
     explained,
     translate,
 )
@@ -55,6 +59,8 @@ class Backend(Layers):
         size_bytes: size of the file. Like the other sizes, it does not include unflushed changes.
         quota_bytes: the size that counts towards the quota (see `Tally`). Only a defragmentation lowers it.
         live_bytes: the part of `quota_bytes` that has data, including the history that is not compacted.
+        waits_for_room: whether a flush in the committer thread waits if the volume is full, or fails.
+        lack_of_room: set from such a flush until its batch is written.
     """
 
     def __init__(
@@ -84,6 +90,10 @@ class Backend(Layers):
         self._spare = Spare(path.parent)
         self._pages_in_use: int | None = None  # counted on demand, once per flush
         self._waiting: list[Done] = []
+        self.waits_for_room = False
+        self.lack_of_room: VolumeFull | None = None
+        self._postponed: Done | None = None  # the callback of the flush that waits for `retry_flush`
+        self._impatient: list[Done] = []  # see `flush_unless_full`
         self._flushed_at = 0.0
         self._pause_s = 0.0
         self._frozen_batches = 0
@@ -136,10 +146,10 @@ class Backend(Layers):
             )
 
     def close(self) -> None:
-        """Flush and close the file. After a failure it is not flushed."""
+        """Flush and close the file. After a failure, and on a full volume, it is not flushed."""
         if self._closed:
             return
-        if self.failure is None:
+        if self.failure is None and self.lack_of_room is None:
             self.flush_sync()
         self.abandon()
 
@@ -163,6 +173,7 @@ class Backend(Layers):
         if self.failure is None:
             self.failure = BackendClosed(f"{self.path} was closed or replaced")
         self._defragmenter.cancel()
+        self.retry_flush()  # only reports the failure
 
     def stop_writing(self) -> None:
         """Prevent further flushes, because the latest changes may be inconsistent after an error."""
@@ -220,10 +231,54 @@ class Backend(Layers):
             done(self._try_flush())
         else:
             self._freeze()
-            frozen, write = self._frozen, self._writer()
-            self._flush_job = self._committer.submit(
-                lambda: write(frozen), lambda error: self._flushed(frozen, done, error)
-            )
+            self._submit_frozen(done)
+
+    def flush_unless_full(self, done: Done) -> None:
+        """Like `flush`, but call `done` with `lack_of_room` instead of waiting for room."""
+        if self._postponed is not None and self.failure is None:
+            done(self.lack_of_room)
+            return
+
+        def flushed(error: BackendError | None) -> None:
+            if done in self._impatient:
+                self._impatient.remove(done)
+                done(error)
+
+        self._impatient.append(done)
+        self.flush(flushed)
+
+    def flush_before_staging(self, done: Done) -> None:
+        """Empty the open batch: by a flush, or on a full volume by adding it to the batch that waits."""
+
+        def flushed(error: BackendError | None) -> None:
+            if error is not None and error is self.lack_of_room:
+                self._frozen.extend(self._open)
+                self._frozen.seal(self.consistent_index, self.consistent_term)
+                self._open = Batch()
+                self._use_batches()
+                error = None
+            done(error)
+
+        self.flush_unless_full(flushed)
+
+    def retry_flush(self) -> None:
+        """Write the batch that waits for room, unless it is being written already."""
+        done, self._postponed = self._postponed, None
+        if done is not None:
+            self._submit_frozen(done)
+
+    def stop_waiting(self) -> None:
+        """Fail with the error of the flush that waits for room, unless it is being written again."""
+        if self._postponed is not None and self._flush_job is not None:
+            self.fail(self._flush_job.error or BackendError("the database cannot be written"))
+
+    def _submit_frozen(self, done: Done) -> None:
+        assert self._committer is not None, "a backend without a committer writes at once"
+        frozen = self._frozen
+        write = self._writer() if self.failure is None else _skip
+        self._flush_job = self._committer.submit(
+            lambda: write(frozen), lambda error: self._flushed(frozen, done, error)
+        )
 
     def _try_flush(self) -> BackendError | None:
         """Write everything before returning, and return the error if that fails."""
@@ -244,6 +299,7 @@ class Backend(Layers):
                     write_batch(database, batch, metrics)
                     break
                 except BackendFull:
+                    database.trim()
                     if not self._make_room(copy):
                         raise
             self._pause_s = min(PAUSE_RATIO * (perf_counter() - began), PAUSE_S_MAX)
@@ -332,15 +388,29 @@ class Backend(Layers):
         """Finish a flush that the committer reports, call `done`, and start the next flush if requested."""
         error = self.failure or error
         if batch is self._frozen and self._flushing:
+            if self.waits_for_room and self.failure is None and isinstance(error, VolumeFull):
+                self._postpone(done)
+                return
             self._finish_flush(error)
         done(error)
         if self._waiting and not self._flushing:
             waiting, self._waiting = self._waiting, []
             self.flush(lambda failure: call_all(waiting, failure))
 
+    def _postpone(self, done: Done) -> None:
+        """Leave the flush unfinished until `retry_flush`."""
+        self._postponed = done
+        self.lack_of_room = VolumeFull(
+            f"{self.path.parent}: no space for the database. Its latest changes are safe in the log, "
+            "and are written when some space is freed"
+        )
+        impatient, self._impatient = self._impatient, []
+        call_all(impatient, self.lack_of_room)
+
     def _finish_flush(self, error: BackendError | None) -> None:
         """Continue with the new state of the database. After an error, nothing can be written any more."""
         self._flushing = False
+        self.lack_of_room = None
         if error is not None:
             self.fail(error)
             return
@@ -449,3 +519,7 @@ class Backend(Layers):
         if value is not None and len(value) != 8:
             raise BackendCorrupt(f"meta/{key.decode()} has {len(value)} bytes instead of 8")
         return 0 if value is None else int.from_bytes(value, "big")
+
+
+def _skip(_batch: Batch) -> None:
+    """Write nothing, because the backend has failed."""

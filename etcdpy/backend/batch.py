@@ -153,6 +153,14 @@ class Batch:
             overlay.shelve()
         self.shelved = sum([overlay.shelved for overlay in self.overlays])
 
+    def extend(self, later: "Batch") -> None:
+        """Add the changes of a later batch. No other thread may be reading this one."""
+        for overlay, other in zip(self.overlays, later.overlays, strict=True):
+            for part in other.parts():
+                overlay.values.update(part)
+                overlay.shelve()
+        self.shelve()
+
     def discard(self) -> None:
         """Free a large batch without holding the interpreter lock for long. Nothing may read it any more."""
         for overlay in self.overlays:

@@ -7,6 +7,7 @@ After a defragmentation the old file has no name, and stays open until its views
 import fcntl
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from threading import Lock
 from typing import Any, Final
@@ -104,6 +105,17 @@ class Database:
     def size_bytes(self) -> int:
         """Size of the file."""
         return (int(self.env.info()["last_pgno"]) + 1) * self.page_bytes
+
+    def trim(self) -> None:
+        """Free the pages that a failed transaction has written after the end of the database."""
+        # No transaction can begin if LMDB does not know which of its meta pages is on disk.
+        with suppress(lmdb.Error, OSError):
+            txn = self.env.begin(write=True)
+            try:
+                if os.fstat(self.descriptor).st_size > self.size_bytes:
+                    os.ftruncate(self.descriptor, self.size_bytes)
+            finally:
+                txn.abort()
 
     def reader(self) -> Reader:
         """Return a consistent view that must not be used after `close`."""

@@ -36,6 +36,10 @@ class BackendFull(BackendError):
     """The disk is full, or the database has reached the size of its memory map."""
 
 
+class VolumeFull(BackendFull):
+    """The disk is full. Unlike other errors, this one can end while the member runs."""
+
+
 class BackendCorrupt(BackendError):
     """The file is not a database of etcdpy, or it is damaged."""
 
@@ -64,9 +68,10 @@ def translate(error: lmdb.Error, path: Path) -> BackendError:
         return BackendFull(f"{path} does not fit into the limit of address space, ulimit -v ({error})")
     # After a partial write, LMDB reports an input/output error.
     if isinstance(error, _FULL):
-        return BackendFull(f"{path.parent}: no space for the database ({error})")
+        kind = VolumeFull if isinstance(error, lmdb.DiskError) else BackendFull
+        return kind(f"{path.parent}: no space for the database ({error})")
     if not _has_free_space(path.parent):
-        return BackendFull(f"{path.parent}: no space for the database (no space left on device)")
+        return VolumeFull(f"{path.parent}: no space for the database (no space left on device)")
     return BackendError(f"{path}: {error}")
 
 

@@ -175,7 +175,7 @@ class CommittedEntries:
         self._awaits_flush = True
         if member.applied_index > self._covered_index:
             backend.set_consistent(member.applied_index, member.applied_term)
-        backend.flush(flushed)
+        backend.flush_before_staging(flushed)
 
     def _answer(self, entry: Entry, kind: str, request: Any, result: Result) -> None:
         """Pass a result to the proposal that waits for it, if there is one."""

@@ -65,6 +65,16 @@ class NoSpace(ServerError):
     """The quota is exceeded, or the NOSPACE alarm is active."""
 
 
+class NoRoomToDelete(ServerError):
+    """A request deletes so many keys that their tombstones would fill the volume. etcd has no such error."""
+
+    def __init__(self, keys_max: int) -> None:
+        super().__init__(
+            "etcdserver: not enough disk space to delete so many keys at once: "
+            f"delete about {keys_max} at a time and compact after each delete, or free some space"
+        )
+
+
 class Corrupt(ServerError):
     """The CORRUPT alarm is active."""
 

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from etcdpy.server.membership_changes import Reconfiguration
     from etcdpy.server.proposals import Done, RequestIds
     from etcdpy.server.snapshots import SnapshotReader, SnapshotSender
+    from etcdpy.server.space.delete_size import DeletingRequest
     from etcdpy.server.state import State
 
     MemberChange = (
@@ -138,6 +139,10 @@ class MemberApi:
         if not state.alarms.is_active(NOSPACE):
             member.background.space.alarm.raise_for_quota()
         return False
+
+    def check_room_to_delete(self, request: DeletingRequest) -> None:
+        """Raise NoRoomToDelete if the request deletes more keys than the volumes have room for."""
+        self._member.background.space.volumes.check_delete(request)
 
     # Cluster.
 

@@ -4,6 +4,7 @@ import gc
 import queue
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -17,6 +18,7 @@ from etcdpy.backend import (
     Bucket,
 )
 from etcdpy.backend.committer import Committer
+from etcdpy.backend.errors import VolumeFull
 
 MAP_BYTES = 1 << 28
 
@@ -362,3 +364,31 @@ def test_a_large_batch_is_written_in_parts_and_freed_by_the_thread(threaded: Bac
     loop.run_one()  # the flush
     loop.run_one()  # freeing the batch
     assert list(threaded.items(Bucket.INDEX)) == [(key, key) for key in sorted(keys)]
+
+
+@pytest.mark.patches
+@pytest.mark.parametrize("end", [Backend.retry_flush, Backend.retire, Backend.stop_waiting])
+def test_a_flush_may_wait_for_room(threaded: Backend, loop: Loop, end: Callable[[Backend], None]) -> None:
+    errors: list[BackendError | None] = []
+    threaded.waits_for_room = True
+    threaded.put(Bucket.LEASE, b"deleted", b"")
+    with patch("etcdpy.backend.backend.write_batch", side_effect=VolumeFull):
+        threaded.flush(errors.append)
+        loop.run_one()
+    assert not errors
+    threaded.delete(Bucket.LEASE, b"deleted")
+    later = [(b"%05d" % number, b"") for number in range(5000)]  # enough to be shelved
+    for key, value in later:
+        threaded.put(Bucket.LEASE, key, value)
+    threaded.set_consistent(7, 1)
+    threaded.flush_before_staging(errors.append)
+    assert (errors.pop(), threaded.open_operations) == (None, 0)
+    assert list(threaded.items(Bucket.LEASE)) == later
+    end(threaded)
+    threaded.retry_flush()
+    loop.run_one()
+    assert errors == [threaded.failure]
+    assert (threaded.failure is None) == (end is Backend.retry_flush)
+    with threaded.view() as view:
+        stored = list(view.items(Bucket.LEASE)), view.get(Bucket.META, b"consistent_index")
+    assert stored == (([], None) if threaded.failure else (later, (7).to_bytes(8)))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 from contextlib import suppress
@@ -99,20 +100,55 @@ def test_a_single_member_survives_another_program_that_fills_its_disk(tmp_path: 
 
 
 @pytest.mark.external
-def test_a_disk_that_is_full_before_acknowledged_writes_are_flushed_stops_the_member(tmp_path: Path) -> None:
+def test_writes_that_find_the_disk_full_are_flushed_when_there_is_room_again(tmp_path: Path) -> None:
     server = on_small_disk(tmp_path, "90m")
     server.flags = ("--backend-batch-interval=1h",)
-    with server:
-        with Client(server.endpoint) as client, suppress(grpc.RpcError):
-            for number in range(5):
-                client.put(b"%d" % number, bytes(1_000_000))
-            fill_volume(server)
+    with server, Client(server.endpoint) as client:
+        for number in range(5):
+            client.put(b"%d" % number, bytes(1_000_000))
+        filler = fill_volume(server, 2_000_000)
+        with pytest.raises(grpc.RpcError, match="no space for the database"):
             client.call(pb.HashRequest())  # flushes the backend
-        assert server.wait() == 1
-        first, *others = log_from_first_error(server)
-        assert "no space for the database" in first["error"]
-        assert "Free some space" in first["error"]
-        assert [line["msg"] for line in others] == ENDING
+        assert shutil.disk_usage(filler).free >= 2_000_000, "the failed flush keeps none of the room"
+        eventually(lambda: "reads continue" in server.log)
+        assert client.range(b"0", b"9").count == 5
+        filler.unlink()
+        eventually(lambda: "the database is written again" in server.log)
+        client.call(pb.HashRequest())
+
+
+@pytest.mark.external
+def test_a_full_disk_is_emptied_by_the_deletes_that_the_error_recommends(tmp_path: Path) -> None:
+    keys = [b"%0400d" % number for number in range(8000)]
+    with on_small_disk(tmp_path, "90m") as server, Client(server.endpoint) as client:
+        for first in range(80):  # neighbours in the index are far apart in the history
+            puts = [pb.RequestOp(request_put=pb.PutRequest(key=key)) for key in keys[first::80]]
+            client.call(pb.TxnRequest(success=puts))
+        client.call(pb.DefragmentRequest())
+        fill_volume(server, 2_000_000)
+        with pytest.raises(grpc.RpcError, match="not enough disk space to delete") as refusal:
+            client.delete(b"0", b"1")
+        step = int(re.findall(r"about (\d+) at a time", str(refusal.value))[0])
+        for end in [*keys[step::step], b"1"]:
+            revision = client.delete(b"0", end).header.revision
+            client.call(pb.CompactionRequest(revision=revision, physical=True))
+        client.call(pb.HashRequest())  # flushes the backend
+        assert "reads continue" not in server.log
+
+
+@pytest.mark.external
+def test_a_compaction_of_scattered_records_fits_on_a_full_disk(tmp_path: Path) -> None:
+    with on_small_disk(tmp_path, "90m") as server, Client(server.endpoint) as client:
+        for numbers in (range(12_000), range(0, 12_000, 4)):
+            puts = [pb.PutRequest(key=b"%d" % number, value=bytes(900)) for number in numbers]
+            for start in range(0, len(puts), 100):
+                operations = [pb.RequestOp(request_put=put) for put in puts[start : start + 100]]
+                revision = client.call(pb.TxnRequest(success=operations)).header.revision
+        client.call(pb.HashRequest())
+        fill_volume(server)
+        eventually(lambda: client.call(pb.AlarmRequest()).alarms)
+        client.call(pb.CompactionRequest(revision=revision, physical=True))
+        client.call(pb.HashRequest())
 
 
 @pytest.mark.external

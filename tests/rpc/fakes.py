@@ -375,6 +375,9 @@ class FakeMember:
     def has_space(self, request: Any) -> bool:
         return self.has_free_space
 
+    def check_room_to_delete(self, request: Any) -> None:
+        pass
+
     def member_list(self) -> list[pb.Member]:
         return self.members
 

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
+from etcdpy.backend.errors import VolumeFull
 from etcdpy.backend.volume import Volume
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.errors import NoRoomToDelete
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.own_alarm import Cause
 from tests.server.space_cluster import SpaceCluster, count, logged
@@ -108,3 +112,39 @@ def test_the_alarm_comes_before_a_segment_that_does_not_fit_on_the_volume_of_the
         assert 0 < left < before
     cluster.run_until(lambda: cluster.cause(leader) is Cause.VOLUME)
     assert logged(cluster, WARNING)[0]["path"].endswith("wal")
+
+
+def test_a_delete_is_refused_if_it_would_fill_the_volumes_of_a_quorum() -> None:
+    cluster = SpaceCluster()
+    leader = cluster.elect()
+    cluster.propose(leader, "lease_grant", pb.LeaseGrantRequest(ID=1, TTL=1000))
+    keys = [b"%030000d" % number for number in range(120)]
+    puts = [pb.RequestOp(request_put=pb.PutRequest(key=key, lease=1)) for key in keys]
+    for start in range(0, len(puts), 40):
+        cluster.propose(leader, "txn", pb.TxnRequest(success=puts[start : start + 40]))
+    leader.member.state.store.rows_max = 1024
+    delete = pb.DeleteRangeRequest(key=b"\0", range_end=b"\0")
+    inner = pb.TxnRequest(failure=[pb.RequestOp(request_delete_range=delete)])
+    requests = (delete, pb.TxnRequest(success=[pb.RequestOp(request_txn=inner)]), pb.LeaseRevokeRequest(ID=1))
+    set_free(leader, 15 * MB)
+    cluster.run_for(3)
+    leader.api.check_room_to_delete(delete)  # the other two have room
+    for process in cluster.processes:
+        set_free(process, 15 * MB)
+    cluster.run_for(3)
+    for request in requests:
+        with pytest.raises(NoRoomToDelete, match="about 100 at a time"):
+            leader.api.check_room_to_delete(request)
+    leader.api.check_room_to_delete(pb.DeleteRangeRequest(key=keys[0], range_end=keys[100]))
+    leader.api.check_room_to_delete(pb.LeaseRevokeRequest(ID=2))
+
+
+@pytest.mark.parametrize("full_members", [1, 3])
+def test_a_member_that_cannot_flush_ends_unless_the_quorum_needs_it(full_members: int) -> None:
+    cluster, ended = SpaceCluster(), set()
+    for process in cluster.processes[:full_members]:
+        backend = process.member.state.backend
+        backend.lack_of_room = VolumeFull()
+        backend.stop_waiting = partial(ended.add, process)
+    cluster.run_for(7)
+    assert (len(ended), len(cluster.alarms())) == ((1, 0) if full_members == 1 else (0, 3))

@@ -208,6 +208,8 @@ def to_rpc_error(error: Exception, *, in_stream: bool = False) -> RpcError:
     row = TABLE.get(type(error))
     if row is not None:
         return RpcError(*row)
+    if isinstance(error, errors.NoRoomToDelete):
+        return RpcError(Code.RESOURCE_EXHAUSTED, str(error))
     if isinstance(error, errors.NotSupported):
         return RpcError(Code.UNIMPLEMENTED, f"etcdserver: not supported: {error}")
     if isinstance(error, DecodeError):

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from etcdpy.server.proposals import Done, RequestIds
     from etcdpy.server.report.counters import MemberMetrics
     from etcdpy.server.scheduler import Scheduler
+    from etcdpy.server.space.delete_size import DeletingRequest
     from etcdpy.server.state import State
 
 
@@ -161,6 +162,9 @@ class MemberView(RoutedMember, Protocol):
 
     def has_space(self, request: SizedRequest) -> bool:
         """Return whether the quota allows the request. If not, the member also raises the NOSPACE alarm."""
+
+    def check_room_to_delete(self, request: DeletingRequest) -> None:
+        """Raise NoRoomToDelete if the request deletes more keys than the volumes have room for."""
 
     def member_list(self) -> list[rpc_pb2.Member]:
         """All members, sorted by id."""

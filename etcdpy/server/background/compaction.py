@@ -78,7 +78,9 @@ class Compactions:
             return False  # the next tick tries again
         if state.applier.is_busy or self._waits_for_reads(began):
             return False
-        has_more = state.store.compactor.step(min(config.compaction_batch_limit, member.scheduler.rows_max))
+        removals_max = member.background.space.volumes.removals_max
+        rows_max = min(config.compaction_batch_limit, member.scheduler.rows_max, removals_max)
+        has_more = state.store.compactor.step(rows_max)
         took_s = member.clock() - began
         state.store.metrics.compaction_pauses_ms.observe(1000 * took_s)
         if has_more:
@@ -90,7 +92,8 @@ class Compactions:
 
     def _end_sleep(self) -> None:
         backend = self._member.state.backend
-        if backend.pending_operations > COMPACTION_OPERATIONS_MAX and not self._member.is_stopped:
+        operations_max = min(COMPACTION_OPERATIONS_MAX, self._member.background.space.volumes.removals_max)
+        if backend.pending_operations > operations_max and not self._member.is_stopped:
             backend.flush(self._continue)
         else:
             self._continue(None)

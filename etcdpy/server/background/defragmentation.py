@@ -43,7 +43,7 @@ def defragment(
             )
         done(error)
 
-    backend.flush(begin)
+    backend.flush_unless_full(begin)
 
 
 def is_worthwhile(backend: Backend, log: Logger, threshold_megabytes: int) -> bool:

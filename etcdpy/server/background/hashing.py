@@ -73,7 +73,7 @@ class Hashing:
             name = ("Hash", backend.flushed_batches)
             self._add(_Request(name, store, lambda: HashAllJob(backend.view())), done)
 
-        backend.flush(flushed)
+        backend.flush_unless_full(flushed)
 
     def _add(self, request: _Request, done: Done) -> None:
         for other in self._waiting:

@@ -68,7 +68,9 @@ class BackgroundTasks:
         member.state.quota.refresh()
         self.space.tick(now)
         self._maybe_flush(now)
-        member.is_overloaded = member.state.backend.open_operations > OVERLOAD_OPERATIONS
+        backend = member.state.backend
+        # On a full volume the alarm stops the writes, and it has to be proposed.
+        member.is_overloaded = backend.open_operations > OVERLOAD_OPERATIONS and backend.lack_of_room is None
 
     def entries_applied(self) -> None:
         """Run the tasks that depend on applied entries. Called after each batch."""

@@ -102,7 +102,7 @@ class SnapshotSender:
                 preparation.steps = snapshot.prepare(preparation.described)
                 self._job.wake()
 
-        self._member.state.backend.flush(flushed)
+        self._member.state.backend.flush_unless_full(flushed)
 
     def _compacts_first(self) -> bool:
         """Return whether the next snapshot waits for a compaction."""

@@ -3,18 +3,25 @@
 A member ends when it cannot write. That costs nothing but the member while the others have a quorum, whereas
 NOSPACE would stop all writes. Otherwise it raises the alarm in time, so that reads go on. All members
 then refuse writes before they propose them, because refused entries would fill its log, too.
+
+Deletes and compactions continue during an alarm, but need room too. A delete that is too large is refused,
+and a compaction takes smaller steps. If the database cannot be written all the same, see `WaitingFlush`.
 """
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
 
 from etcdpy.backend.volume import SPARE_BYTES
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.quota import estimate_size
+from etcdpy.server.errors import NoRoomToDelete
 from etcdpy.server.space.actions import Action
+from etcdpy.server.space.delete_size import estimate_delete
 from etcdpy.server.space.own_alarm import Cause
+from etcdpy.server.space.waiting_flush import WaitingFlush
 from etcdpy.server.startup.bootstrap import layout
 
 if TYPE_CHECKING:
@@ -26,6 +33,7 @@ if TYPE_CHECKING:
     from etcdpy.server.disk.log_writer import RaftStorage
     from etcdpy.server.member import Member
     from etcdpy.server.space.actions import Actions
+    from etcdpy.server.space.delete_size import DeletingRequest
     from etcdpy.server.space.own_alarm import OwnAlarm
     from etcdpy.server.space.reports import PeerSpace, SpaceReport
 
@@ -52,6 +60,14 @@ PEER_BYTES_MIN = 16 << 20
 PEERS_CHECK_S = 2.0
 # The quorum must have depended on this member for so long, because connections take a moment after a start.
 NEEDED_S_MIN = 2.0
+# A delete may take this share of the room, because its compaction needs some too. A few keys always may go.
+DELETE_SHARE = 0.5
+DELETE_KEYS_MIN = 100
+# With plenty of room, and this much for each key of the store, deletes are not estimated.
+AMPLE_KEY_BYTES = 1000
+# Removing a record copies up to two pages, and LMDB reuses the old ones only some flushes later.
+REMOVAL_BYTES = 8 * 4096
+REMOVALS_MIN = 16
 
 
 class VolumeMonitor:
@@ -60,6 +76,7 @@ class VolumeMonitor:
     Attributes:
         by_name: the volumes whose size is known.
         writable_bytes: the size of the requests for which there is room, None if there is plenty.
+        removals_max: how many records a compaction may remove between two flushes.
     """
 
     def __init__(
@@ -81,6 +98,8 @@ class VolumeMonitor:
         self._directories = {DATA: where.snap_dir, WAL: where.wal_dir}
         self.by_name: dict[str, Volume] = {}
         self.writable_bytes: int | None = None
+        self.removals_max = sys.maxsize
+        self._waiting_flush = WaitingFlush(member)
         self._warnings: dict[str, tuple[float, int]] = {}  # time and free space of the last one
         self._copy_gives_way = False  # whether a running defragmentation fails before room is missing
         self._needed_since: float | None = None
@@ -111,6 +130,10 @@ class VolumeMonitor:
         self._is_needed = self._needed_since is not None and (
             member.node.is_alone or now - self._needed_since >= NEEDED_S_MIN
         )
+        room = None if writable is None else self._room_for_changes()
+        self.removals_max = sys.maxsize if room is None else max(room // REMOVAL_BYTES, REMOVALS_MIN)
+        available = self.by_name[DATA].available_bytes if DATA in self.by_name else 0
+        self._waiting_flush.tick(now, available, is_needed=self._needed_since is not None)
         member.is_short_of_disk = self._is_needed or self._is_peer_full()
         if self._is_needed and writable is not None and writable < 0 and not self._copy_gives_way:
             self._raise_alarm()
@@ -134,15 +157,41 @@ class VolumeMonitor:
         self.writable_bytes = writable - size
         return True
 
+    def check_delete(self, request: DeletingRequest) -> None:
+        """Raise NoRoomToDelete if a request would fill the volumes of members that the quorum needs."""
+        state, data = self._member.state, self.by_name.get(DATA)
+        if data is None or (
+            self.writable_bytes is None and state.store.counts.total * AMPLE_KEY_BYTES < data.available_bytes
+        ):
+            return
+        keys, key_bytes = estimate_delete(state, request)
+        if keys <= DELETE_KEYS_MIN:
+            return
+        self._measure()  # a flush may have ended since the last tick
+        keys_max = int(DELETE_SHARE * self._room_for_changes()) // key_bytes
+        if keys > keys_max and self._is_needed_for_quorum(keys * key_bytes):
+            # Half of the limit is recommended, because the room shrinks during the first deletes.
+            raise NoRoomToDelete(max(keys_max // 2, DELETE_KEYS_MIN))
+
+    def _room_for_changes(self) -> int:
+        """Return the free bytes in the file and on its volume, with the reserve, after the next flushes."""
+        backend, data = self._member.state.backend, self.by_name.get(DATA)
+        if data is None or backend.lack_of_room is not None:
+            return 0
+        return data.available_bytes + backend.size_bytes - backend.size_in_use_bytes - backend.growth_bytes
+
     def _measure(self) -> int | None:
         """Look up the volumes. Set and return `writable_bytes`."""
         found = {name: self._volume_of(directory) for name, directory in self._directories.items()}
         self.by_name = {name: volume for name, volume in found.items() if volume is not None}
         data, wal = found[DATA], found[WAL]
+        member, backend = self._member, self._member.state.backend
+        if backend.lack_of_room is not None:
+            self.writable_bytes, self._copy_gives_way = -1, False
+            return -1
         if data is None or wal is None:
             self.writable_bytes = None
             return None
-        member, backend = self._member, self._member.state.backend
         reserve = min(max(int(RESERVE_SHARE * data.size_bytes), RESERVE_BYTES_MIN), RESERVE_BYTES_MAX)
         if min(data.available_bytes, wal.available_bytes) > PLENTY_BYTES:
             backend.keep_free(PLENTY_BYTES // 2)
@@ -209,10 +258,14 @@ class VolumeMonitor:
         active = self._member.state.alarms.active
         return bool(active) and any((NOSPACE, member_id) in active for member_id in self._full_peers)
 
-    def _is_needed_for_quorum(self) -> bool:
-        """Return whether the voters that are connected and have room would be too few without this one."""
+    def _is_needed_for_quorum(self, growth_bytes: int = 0) -> bool:
+        """Return whether the voters that are connected and have room would be too few without this one.
+
+        Args:
+            growth_bytes: what the files of all members are about to grow by.
+        """
         member = self._member
-        voters, size = member.node.conf_state.voters, member.state.backend.size_bytes
+        voters, size = member.node.conf_state.voters, member.state.backend.size_bytes + growth_bytes
         others = sum(
             member.connections.active_since(voter) is not None and size <= self._peer_limits.get(voter, size)
             for voter in voters

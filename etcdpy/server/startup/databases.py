@@ -80,6 +80,7 @@ class DatabaseFiles:
             sync=not config.unsafe_no_fsync,
             metrics=metrics,
         )
+        backend.waits_for_room = True  # `VolumeMonitor` decides for how long
         try:
             backend.observe_file(self._residency.follow)
         except OSError:

@@ -111,6 +111,7 @@ class MemoryBackend:
     """
 
     growth_bytes = 0
+    lack_of_room: BackendError | None = None
     failure: BackendError | None = None
     path = Path("/member/snap/db")
     pending_operations = open_operations = 0
@@ -301,6 +302,11 @@ class MemoryBackend:
             return
         self._freeze()
         self._submit(lambda: self._commit(done))
+
+    def flush_unless_full(self, done: Done) -> None:
+        self.flush(done)
+
+    flush_before_staging = flush_unless_full
 
     def flush_sync(self) -> None:
         self.commit_frozen()
