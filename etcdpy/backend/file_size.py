@@ -8,6 +8,7 @@ from etcdpy.backend.batch import Batch
 from etcdpy.backend.buckets import ETCD_BUCKETS, Bucket
 from etcdpy.backend.environment import Database
 from etcdpy.backend.reader import Reader
+from etcdpy.backend.shelves import Changes
 from etcdpy.backend.tally import Tally
 
 # LMDB's layout. A row that does not fit into a page twice gets pages of its own.
@@ -50,13 +51,17 @@ def estimate_growth(
     page_bytes, added, copied = database.page_bytes, 0, 0
     for batch in batches:
         for overlay in batch.overlays:
-            newest = overlay.parts()[-1] if len(overlay) else {}
-            sample = list(islice(reversed(newest.items()), _SAMPLE_ROWS))
-            sizes = [
-                row_bytes(len(key) + len(value), page_bytes) for key, value in sample if value is not None
-            ]
-            added += sum(sizes) * len(overlay) // max(len(sample), 1)
-        for bucket in _SCATTERED:
-            copied += min(len(batch.overlays[bucket]) * page_bytes, reader.table_bytes(bucket))
+            added += _added_bytes(overlay.values, len(overlay.values), page_bytes)
+            if overlay.shelved:  # the rows of a large entry are unlike those of the entries after it
+                added += _added_bytes(overlay.parts()[0], overlay.shelved, page_bytes)
+        for bucket in _SCATTERED:  # the keys of a large entry are usually neighbours, and share their pages
+            copied += min(len(batch.values[bucket]) * page_bytes, reader.table_bytes(bucket))
     written = max(os.fstat(database.descriptor).st_size - size_bytes, 0)  # by the flush in progress
     return max(added + max(copied - free_bytes, 0) - written, 0)
+
+
+def _added_bytes(changes: Changes, rows: int, page_bytes: int) -> int:
+    """Return what so many rows occupy if they are like the newest of these changes."""
+    sample = list(islice(reversed(changes.items()), _SAMPLE_ROWS))
+    sizes = [row_bytes(len(key) + len(value), page_bytes) for key, value in sample if value is not None]
+    return sum(sizes) * rows // max(len(sample), 1)

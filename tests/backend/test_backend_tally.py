@@ -107,3 +107,17 @@ def test_records_are_counted_again_after_a_release_without_the_tally_has_changed
     again = Backend.open(backend.path)
     assert again.quota_bytes == again.live_bytes > 2.5 * small
     again.close()
+
+
+def test_a_put_after_a_large_entry_is_no_measure_for_its_rows(backend: Backend) -> None:
+    backend.begin_staging()
+    backend.switch_view()
+    for number in range(5000):
+        backend.put(Bucket.KEY, encode_revision(1, number), bytes(50))
+    backend.switch_view()
+    backend.switch_view()
+    backend.end_staging()
+    backend.put(Bucket.KEY, encode_revision(2), bytes(100_000))
+    estimate, before = backend.growth_bytes, backend.size_bytes
+    backend.flush_sync()
+    assert estimate == pytest.approx(backend.size_bytes - before, rel=0.2)
