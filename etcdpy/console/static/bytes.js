@@ -46,10 +46,7 @@ export function toText(bytes) {
   }
 }
 
-/**
- * Return whether people can read and edit text: it has no control characters besides line breaks and tabs. Text fields
- * would remove `\r`.
- */
+/** Return whether text can be shown without escapes: it has no control characters besides `\n` and tabs. */
 export function isReadable(text) {
   return !/[^\P{Cc}\n\t]/u.test(text);
 }
@@ -58,6 +55,12 @@ export function isReadable(text) {
 export function toReadableText(bytes) {
   const text = toText(bytes);
   return text !== null && isReadable(text) ? text : null;
+}
+
+/** Decode UTF-8 as text files have it: with any line ends, form feeds and colour codes. Return null for other bytes. */
+export function toEditableText(bytes) {
+  const text = toText(bytes);
+  return text !== null && isReadable(text.replace(/[\r\f\v\x1a\x1b]/g, "")) ? text : null;
 }
 
 /** Return the two hex digits of a byte. */

@@ -1,14 +1,17 @@
 // Changes keys. Each change is a transaction that fails if the key has changed since it was read.
 
 import {call, encodeBytes, prefixRange} from "../api.js";
-import {fromHex, fromLabel, fromText, keyLabel, toHex, toReadableText} from "../bytes.js";
+import {fromHex, fromLabel, fromText, keyLabel, toEditableText, toHex} from "../bytes.js";
 import {confirmAction, openDialog} from "../dialog.js";
 import {counted, element, field, labelled, notify} from "../dom.js";
 import {comparison} from "./comparison.js";
+import {jsonFault} from "./formats.js";
+import {restoreLineEnds} from "./line_ends.js";
+import {readRange} from "./reads.js";
 
 /** Return the KeyValue of a key, with a byte string as value, or null. */
-export async function readKey(key, revision = "", signal = undefined) {
-  const {kvs = []} = await call("kv/range", {key: encodeBytes(key), revision: revision || "0"}, signal);
+export async function readKey(key, revision, signal) {
+  const {kvs = []} = await readRange({key: encodeBytes(key), revision: revision || "0"}, signal);
   return kvs.length ? decodeKeyValue(kvs[0]) : null;
 }
 
@@ -19,7 +22,7 @@ function decodeKeyValue({key, value = "", lease = "0", ...rest}) {
 
 /** Let the person edit a value and save it. Returns whether it was saved. */
 export async function editValue(current) {
-  const text = toReadableText(current.value);
+  const text = toEditableText(current.value);
   const area = element("textarea", {
     rows: "16",
     spellcheck: "false",
@@ -29,7 +32,10 @@ export async function editValue(current) {
   const key = await editAndSave(current, {
     title: `Edit ${keyLabel(current.key)}`,
     content: [text === null && element("p", {class: "hint"}, "This value is not text. Edit its bytes as hex digits."), area],
-    submit: () => ({key: current.key, value: text === null ? fromDigits(area.value) : fromText(area.value)}),
+    submit: () => ({
+      key: current.key,
+      value: text === null ? fromDigits(area.value) : fromText(restoreLineEnds(text, area.value)),
+    }),
   });
   return key !== null;
 }
@@ -73,10 +79,12 @@ async function editAndSave(current, editor) {
 export async function saveValue(key, current, value) {
   let hasChanged = false;
   for (;;) {
+    const fault = jsonFault(key, current?.value ?? "", value);
     const saved = await openDialog({
       title: `Save ${keyLabel(key)}?`,
       content: [
         hasChanged && element("p", {class: "error", role: "alert"}, "The key has changed meanwhile. Nothing was saved."),
+        fault && element("p", {class: "notice", role: "alert"}, `The new value is not valid JSON: ${fault}`),
         comparison(current?.value ?? null, value, [current ? `Revision ${current.mod_revision}` : "No key", "New value"]),
       ],
       submitLabel: "Save",

@@ -1,11 +1,17 @@
 // Shows the difference between two values side by side.
 
-import {element} from "../dom.js";
+import {counted, element} from "../dom.js";
 import {compareLines} from "./diff.js";
 import {FORMATS, bestFormat} from "./formats.js";
 
 // Lines without a change that are shown around each change.
 const CONTEXT_LINES = 3;
+// The browser would need many seconds for the whole difference of large values.
+const ROWS_MAX = 500;
+const CHARACTERS_MAX = 50_000;
+const LINE_CHARACTERS_MAX = 2000;
+// Characters that are shown before the first difference in a long line.
+const CONTEXT_CHARACTERS = 100;
 const SIGNS = {removed: "−", added: "+", changed: "±", same: ""};
 
 /** Return a table with two byte strings. A missing value is null. */
@@ -14,6 +20,8 @@ export function comparison(before, after, titles) {
     return element("p", {class: "empty"}, "There is no difference.");
   }
   const rows = withContext(compareLines(...toComparableText(before ?? "", after ?? "")));
+  const shown = firstRows(rows);
+  const hidden = rows.slice(shown.length).filter(({kind}) => kind !== "same" && kind !== "omitted").length;
   return element(
     "div",
     {class: "comparison", tabindex: "0", role: "region", "aria-label": "Difference"},
@@ -21,8 +29,9 @@ export function comparison(before, after, titles) {
       "table",
       {},
       element("thead", {}, element("tr", {}, element("td"), titles.map((one) => element("th", {scope: "col"}, one)))),
-      element("tbody", {}, rows.map(comparedRow)),
+      element("tbody", {}, shown.map(comparedRow)),
     ),
+    hidden > 0 && element("p", {class: "hint"}, `… and ${counted(hidden, "more changed line")}.`),
   );
 }
 
@@ -35,6 +44,36 @@ function toComparableText(...values) {
   return values.map(FORMATS[shared ?? "hex"].convert);
 }
 
+/** Return as many rows as can be shown at once. */
+function firstRows(rows) {
+  const shown = [];
+  let characters = 0;
+  while (shown.length < Math.min(rows.length, ROWS_MAX) && characters < CHARACTERS_MAX) {
+    const row = readableRow(rows[shown.length]);
+    shown.push(row);
+    characters += row.left.length + row.right.length;
+  }
+  return shown;
+}
+
+/** Cut long lines to the part where they begin to differ, and show line ends that differ. */
+function readableRow({kind, left, right}) {
+  const lines = [left ?? "", right ?? ""];
+  let same = 0;
+  while (kind === "changed" && same < left.length && left[same] === right[same]) {
+    same += 1;
+  }
+  const isLong = lines.some((line) => line.length > LINE_CHARACTERS_MAX);
+  const start = isLong ? Math.max(0, same - CONTEXT_CHARACTERS) : 0;
+  const end = start + LINE_CHARACTERS_MAX;
+  const hasOtherEnd = kind === "changed" && left.endsWith("\r") !== right.endsWith("\r");
+  [left, right] = lines.map((whole) => {
+    const line = (hasOtherEnd ? whole : whole.replace(/\r$/, "")).replaceAll("\r", "␍");
+    return `${start ? "…" : ""}${line.slice(start, end)}${line.length > end ? "…" : ""}`;
+  });
+  return {kind, left, right};
+}
+
 function comparedRow({kind, left, right}) {
   if (kind === "omitted") {
     return element("tr", {class: kind}, element("td", {colspan: "3"}, "⋯"));
@@ -43,8 +82,8 @@ function comparedRow({kind, left, right}) {
     "tr",
     {class: kind},
     element("td", {"aria-label": kind === "same" ? null : kind}, SIGNS[kind]),
-    element("td", {}, left ?? ""),
-    element("td", {}, right ?? ""),
+    element("td", {}, left),
+    element("td", {}, right),
   );
 }
 

@@ -1,15 +1,21 @@
 // Shows values as text, JSON, YAML, hex, or as a Kubernetes object.
 
-import {toHex, toText} from "../bytes.js";
+import {toEditableText, toHex, toText} from "../bytes.js";
 import {formatJson, jsonToYaml} from "./json.js";
 import {isKubernetes, toYaml as kubernetesToYaml} from "./kubernetes.js";
 
 const HEX_ROW = 16;
+// Editors on Windows may put a byte order mark before the text.
+const MARK = /^\xef\xbb\xbf/;
+// The beginning of an object or array, but not of a template or of a section in an INI or TOML file.
+const JSON_START = /^\s*(?:\{(?![{%#])|(?:\[\s*)+(?:[\]{"'\d-]|(?:true|false|null)\b|$))/;
+
 /** The formats, in the order of the menu. `convert` returns null for a value that does not have the format. */
 export const FORMATS = {
   kubernetes: {title: "Kubernetes", convert: (bytes) => (isKubernetes(bytes) ? kubernetesToYaml(bytes) : null)},
-  json: {title: "JSON", convert: (bytes) => convertText(bytes, formatJson)},
-  yaml: {title: "YAML", convert: (bytes) => convertText(bytes, jsonToYaml)},
+  json: {title: "JSON", convert: (bytes) => convertJson(bytes, formatJson)},
+  // Text that is not JSON is shown as it is: it may be YAML already.
+  yaml: {title: "YAML", convert: (bytes) => convertJson(bytes, jsonToYaml) ?? toEditableText(bytes)},
   text: {title: "Text", convert: toText},
   hex: {title: "Hex", convert: toHexRows},
 };
@@ -19,14 +25,37 @@ export function bestFormat(bytes) {
   if (isKubernetes(bytes)) {
     return "kubernetes";
   }
-  if (/^\s*[[{]/.test(bytes) && FORMATS.json.convert(bytes) !== null) {
+  if (isJsonDocument(bytes)) {
     return "json";
   }
   return toText(bytes) === null ? "hex" : "text";
 }
 
-function convertText(bytes, convert) {
-  const text = toText(bytes);
+/** Return what is wrong with a new value that is probably meant to be JSON, null if nothing is. */
+export function jsonFault(key, before, after) {
+  const isMeant = /\.json$/i.test(key) || isJsonDocument(before) || JSON_START.test(after.replace(MARK, ""));
+  return isMeant ? syntaxError(after) : null;
+}
+
+function isJsonDocument(bytes) {
+  return /^\s*[[{]/.test(bytes.replace(MARK, "")) && syntaxError(bytes) === null;
+}
+
+function syntaxError(bytes) {
+  const text = toText(bytes.replace(MARK, ""));
+  if (text === null) {
+    return "It is not UTF-8.";
+  }
+  try {
+    JSON.parse(text);
+    return null;
+  } catch (error) {
+    return error.message;
+  }
+}
+
+function convertJson(bytes, convert) {
+  const text = toText(bytes.replace(MARK, ""));
   if (text === null) {
     return null;
   }

@@ -1,7 +1,8 @@
 // Searches for text in keys and values, page by page.
 
-import {call, encodeBytes} from "../api.js";
+import {encodeBytes} from "../api.js";
 import {prefixEnd, toText} from "../bytes.js";
+import {readRange} from "./reads.js";
 
 const PAGE_KEYS = 1000;
 const PAGE_VALUES = 100;
@@ -18,7 +19,7 @@ export async function* searchKeys({prefix, text, isInValues, revision, signal}) 
   while (next !== null) {
     const begin = performance.now();
     const request = {key: encodeBytes(next), range_end: end, limit: isInValues ? PAGE_VALUES : PAGE_KEYS};
-    const response = await call("kv/range", {...request, keys_only: !isInValues, revision: at || "0"}, signal);
+    const response = await readRange({...request, keys_only: !isInValues, revision: at || "0"}, signal);
     const {kvs = [], count = "0", more = false} = response;
     const total = searched + Number(count);
     searched += kvs.length;

@@ -1,7 +1,8 @@
 // The tree of keys: directories are the parts of keys that end with the separator. They are read in pages.
 
-import {call, encodeBytes, prefixRange} from "../api.js";
+import {encodeBytes, prefixRange} from "../api.js";
 import {prefixEnd} from "../bytes.js";
+import {readRange, readRanges} from "./reads.js";
 
 // More would delay the requests of other clients.
 const PAGE_KEYS = 200;
@@ -103,13 +104,11 @@ export class Tree {
     for (const one of missing) {
       one.count = "…";
     }
-    const success = missing.map(({prefix}) => ({
-      request_range: this.#withRevision({...prefixRange(prefix), count_only: true}),
-    }));
+    const requests = missing.map(({prefix}) => this.#withRevision({...prefixRange(prefix), count_only: true}));
     try {
-      const {responses} = await call("kv/txn", {success}, this.signal);
+      const responses = await readRanges(requests, this.signal);
       for (const [index, one] of missing.entries()) {
-        one.count = Number(responses[index].response_range.count ?? 0);
+        one.count = Number(responses[index].count ?? 0);
       }
     } catch (error) {
       missing.forEach((one) => (one.count = null));
@@ -137,7 +136,7 @@ export class Tree {
   }
 
   #range(request) {
-    return call("kv/range", this.#withRevision(request), this.signal);
+    return readRange(this.#withRevision(request), this.signal);
   }
 
   #withRevision(request) {

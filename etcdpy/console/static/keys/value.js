@@ -3,8 +3,10 @@
 import {toArray} from "../bytes.js";
 import {button, element, notify, replaceChildren} from "../dom.js";
 import {FORMATS, bestFormat} from "./formats.js";
+import {withPlainLineEnds} from "./line_ends.js";
 
-// More would make the page slow.
+// The browser needs seconds to draw a megabyte, so more than the first part is shown only on request.
+const SHOWN_FIRST = 50_000;
 const SHOWN_MAX = 1_000_000;
 
 /** Return the elements of a value. `name` is the name of the downloaded file, `buttons` are added to the toolbar. */
@@ -20,7 +22,7 @@ export function valueView(bytes, name, buttons) {
   );
   select.value = bestFormat(bytes);
 
-  function draw() {
+  function draw(length = SHOWN_FIRST) {
     const {title, convert} = FORMATS[select.value];
     text = convert(bytes);
     if (text === null) {
@@ -29,8 +31,10 @@ export function valueView(bytes, name, buttons) {
     }
     replaceChildren(
       shown,
-      element("pre", {class: "value", tabindex: "0", "aria-label": "Value"}, text.slice(0, SHOWN_MAX)),
-      text.length > SHOWN_MAX && element("p", {class: "hint"}, "Download the value to see the rest."),
+      element("pre", {class: "value", tabindex: "0", "aria-label": "Value"}, withPlainLineEnds(text.slice(0, length))),
+      text.length > length && (length < SHOWN_MAX
+        ? button("Show more of the value", () => draw(SHOWN_MAX))
+        : element("p", {class: "hint"}, "Download the value to see the rest.")),
     );
   }
 

@@ -5,6 +5,7 @@ import {button, element, field, replaceChildren} from "../dom.js";
 import {link, navigate} from "../location.js";
 import {createKey, deletePrefix} from "./changes.js";
 import {showKey} from "./key.js";
+import {localNotice} from "./reads.js";
 import {ResultList} from "./results.js";
 import {TreeList} from "./tree_list.js";
 
@@ -17,7 +18,7 @@ export function show(container, parameters, signal) {
   const list = element("section", {class: "list", "aria-label": "Keys"});
   const detail = element("section", {class: "detail", "aria-label": "Selected key"});
   const toolbar = element("div", {class: "toolbar"});
-  container.append(toolbar, element("div", {class: "panes"}, list, detail));
+  container.append(toolbar, localNotice, element("div", {class: "panes"}, list, detail));
 
   let shown = {};
   let rows = null;

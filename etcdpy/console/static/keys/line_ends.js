@@ -1,0 +1,29 @@
+// Keeps the line ends of an edited value. A text field turns each of them into `\n`.
+
+import {compareLines} from "./diff.js";
+
+const LINE_END = /\r\n|\r|\n/g;
+
+/** Return text with the line ends of a text field. */
+export function withPlainLineEnds(text) {
+  return text.replace(LINE_END, "\n");
+}
+
+/** Give each line of `edited` the end that it had in `original`. New lines get the most frequent one. */
+export function restoreLineEnds(original, edited) {
+  const ends = original.match(LINE_END) ?? [];
+  const count = (wanted) => ends.filter((end) => end === wanted).length;
+  const [usual = "\n", ...others] = [...new Set(ends)].sort((one, other) => count(other) - count(one));
+  if (!others.length) {
+    return edited.replaceAll("\n", usual);
+  }
+  const parts = [];
+  let line = 0;
+  for (const {left, right} of compareLines(withPlainLineEnds(original), edited)) {
+    const end = left === null ? usual : ends[line++] ?? usual;
+    if (right !== null) {
+      parts.push(right, end);
+    }
+  }
+  return parts.slice(0, -1).join("");
+}
