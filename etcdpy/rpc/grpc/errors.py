@@ -11,7 +11,6 @@ from enum import IntEnum
 from google.protobuf.message import DecodeError
 
 from etcdpy import auth, backend, cluster, lease, mvcc
-from etcdpy.bolt.page import KEY_BYTES_MAX
 from etcdpy.cluster import membership
 from etcdpy.server import errors
 from etcdpy.server.apply.request_checks import TXN_LEVELS_MAX
@@ -137,7 +136,6 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
     auth.RoleAlreadyExist: (_FAILED, "etcdserver: role name already exists"),
     auth.RoleNotFound: (_FAILED, "etcdserver: role name not found"),
     auth.RoleEmpty: (_INVALID, "etcdserver: role name is empty"),
-    auth.NameTooLong: (_INVALID, f"etcdserver: user or role name is longer than {KEY_BYTES_MAX} bytes"),
     auth.AuthFailed: (_INVALID, "etcdserver: authentication failed, invalid user ID or password"),
     auth.PermissionNotGiven: (_INVALID, "etcdserver: permission not given"),
     auth.PermissionDenied: (Code.PERMISSION_DENIED, "etcdserver: permission denied"),
@@ -195,6 +193,11 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
     errors.UnknownMethod: (_UNKNOWN, "etcdserver: unknown method"),
 }
 
+# Errors that etcd does not have. They bring their own texts.
+_OWN_CODES: dict[type[Exception], Code] = {
+    auth.NameTooLong: _INVALID,
+    errors.NoRoomToDelete: Code.RESOURCE_EXHAUSTED,
+}
 
 # Texts of Go's protobuf library.
 _BAD_UTF8 = "string field contains invalid UTF-8"
@@ -208,8 +211,8 @@ def to_rpc_error(error: Exception, *, in_stream: bool = False) -> RpcError:
     row = TABLE.get(type(error))
     if row is not None:
         return RpcError(*row)
-    if isinstance(error, errors.NoRoomToDelete):
-        return RpcError(Code.RESOURCE_EXHAUSTED, str(error))
+    if type(error) in _OWN_CODES:
+        return RpcError(_OWN_CODES[type(error)], str(error))
     if isinstance(error, errors.NotSupported):
         return RpcError(Code.UNIMPLEMENTED, f"etcdserver: not supported: {error}")
     if isinstance(error, DecodeError):

@@ -113,4 +113,4 @@ def _check_new_name(name: str) -> None:
     Applying an entry does not check this, because members of earlier releases would then have another state.
     """
     if len(encode_name(name)) > KEY_BYTES_MAX:
-        raise NameTooLong
+        raise NameTooLong(f"etcdserver: user or role name is longer than {KEY_BYTES_MAX} bytes")
