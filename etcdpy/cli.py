@@ -21,6 +21,7 @@ if not is_unix():
 from etcdpy.config import help as config_help
 from etcdpy.config import validation as config_rules
 from etcdpy.config.sources import (
+    CHECK_CONFIG,
     DeferredLog,
     HelpRequested,
     ShadowedVariable,
@@ -28,6 +29,7 @@ from etcdpy.config.sources import (
     VersionRequested,
     hide_secrets,
     load,
+    parse_arguments,
 )
 from etcdpy.config.value_types import ConfigError
 from etcdpy.logs.logger import Level, Logger, open_logger
@@ -52,8 +54,12 @@ def main(argv: Sequence[str] | None = None, *, root_password: str = "") -> int:
     if arguments and arguments[0] in SUBCOMMANDS:
         return run_proxy(arguments[0], arguments[1:])
     messages: list[DeferredLog] = []
+    is_check = False
     try:
+        is_check = parse_arguments(arguments).get(CHECK_CONFIG, False)
         config = load(arguments, os.environ, messages, default_host)
+        if is_check:
+            return check_config(config, messages)
         log = open_log(config)
     except UsageError as error:
         lines = (str(error), error.hint, config_help.USAGE)
@@ -65,6 +71,8 @@ def main(argv: Sequence[str] | None = None, *, root_password: str = "") -> int:
         sys.stdout.write(config_help.version_text() + "\n")
         return EXIT_OK
     except ConfigError as error:
+        if is_check:
+            return check_config(error, messages)
         return reject_settings(open_logger(), arguments, messages, error)
     # Imported here because `logging` is slow to import.
     from etcdpy.server.exception_handler import capture_python_logs
@@ -92,6 +100,13 @@ def run_proxy(name: str, arguments: Sequence[str]) -> int:
     from etcdpy.proxy import grpc_proxy
 
     return grpc_proxy.main(arguments)
+
+
+def check_config(settings: Config | ConfigError, messages: Sequence[DeferredLog]) -> int:
+    """Run `--check-config` and return its exit code."""
+    from etcdpy.config_check import report
+
+    return EXIT_OK if report(settings, messages) else EXIT_BAD_SETTINGS
 
 
 def exit_with_message(text: str, code: int) -> int:

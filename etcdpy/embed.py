@@ -33,6 +33,7 @@ from etcdpy.cluster.bootstrap import BootstrapError
 from etcdpy.cluster.membership import CorruptMembership
 from etcdpy.cluster.urls import parse_urls
 from etcdpy.config.settings import Config
+from etcdpy.config.validation import NEEDS_TRACING
 from etcdpy.config.value_types import ConfigError
 from etcdpy.console.console import Console
 from etcdpy.deprecated import add_aliases
@@ -470,8 +471,7 @@ def _tracing_type() -> type[Tracing]:
     try:
         from etcdpy.tracing.tracing import Tracing
     except ModuleNotFoundError as error:
-        reason = "--enable-distributed-tracing requires OpenTelemetry: pip install 'etcdpy-server[tracing]'"
-        raise StartFailed(reason) from error
+        raise StartFailed(NEEDS_TRACING) from error
     return Tracing
 
 

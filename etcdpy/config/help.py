@@ -24,6 +24,9 @@ USAGE = """Usage:
   etcdpy --config-file
     Path to the server configuration file. Other flags and environment variables are ignored then.
 
+  etcdpy --check-config [flags]
+    Check flags, variables, the configuration file and certificates. Starts and writes nothing.
+
   etcdpy gateway
     Forward TCP connections of clients to the members of a cluster.
 

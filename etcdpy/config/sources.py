@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 
     from etcdpy.cluster.urls import Url
 
-CONFIG_FILE, VERSION = "config-file", "version"
-COMMAND_FLAGS = (CONFIG_FILE, VERSION)
+CONFIG_FILE, CHECK_CONFIG, VERSION = "config-file", "check-config", "version"
+COMMAND_FLAGS = (CONFIG_FILE, CHECK_CONFIG, VERSION)
 VERSION_VARIABLE = "ETCD_VERSION"
 PREFIX = "ETCD_"
 DISCOVERY_FLAGS = ("discovery", "discovery-srv", "discovery-srv-name", "discovery-endpoints")
@@ -95,6 +95,7 @@ def load(
     values = parse_arguments(arguments)
     if values.pop(VERSION, False):
         raise VersionRequested
+    values.pop(CHECK_CONFIG, None)
     path = values.get(CONFIG_FILE) or variable_text(CONFIG_FILE, environment, messages)
     if path:
         ignored = [f"--{name}" for name in values if name in FLAGS]
@@ -192,7 +193,7 @@ def type_of(name: str) -> ValueType[Any] | None:
     name = removed_flags.new_name(name) or name
     if name in FLAGS:
         return FLAGS[name].value_type
-    if name in removed_flags.GATED or name == VERSION:
+    if name in removed_flags.GATED or name in (VERSION, CHECK_CONFIG):
         return BOOL
     if name == CONFIG_FILE:
         return STRING

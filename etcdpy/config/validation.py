@@ -27,6 +27,11 @@ SAMPLING_RATE_MAX = 1_000_000
 QUOTA_RECOMMENDED_BYTES = 8 * 1024**3
 REQUEST_RECOMMENDED_BYTES = 10 * 1024**2
 TLS_VERSIONS = ("TLS1.2", "TLS1.3")
+SINGLE_PORT = "Running http and grpc server on single port. This is not recommended for production."
+SIMPLE_TOKEN = "simple token is not cryptographically signed"
+# Warnings of etcd that almost every member logs.
+ROUTINE = (SINGLE_PORT, SIMPLE_TOKEN)
+NEEDS_TRACING = "--enable-distributed-tracing requires OpenTelemetry: pip install 'etcdpy-server[tracing]'"
 
 # The cipher suites of Go's TLS library, which `--cipher-suites` accepts.
 CIPHER_SUITES = frozenset(
@@ -109,9 +114,7 @@ def find_warnings(config: Config) -> list[tuple[str, dict[str, object]]]:
     """Return warnings about valid settings, each with its message and fields."""
     found: list[tuple[str, dict[str, object]]] = []
     if not config.listen_client_http_urls:
-        found.append(
-            ("Running http and grpc server on single port. This is not recommended for production.", {})
-        )
+        found.append((SINGLE_PORT, {}))
     if config.name == NAME_DEFAULT:
         message = (
             "it isn't recommended to use default name, please set a value for --name. "
@@ -143,7 +146,7 @@ def find_warnings(config: Config) -> list[tuple[str, dict[str, object]]]:
         }
         found.append(("use default bcrypt cost instead of the invalid given cost", fields))
     if config.auth_token.split(",")[0] == "simple":
-        found.append(("simple token is not cryptographically signed", {}))
+        found.append((SIMPLE_TOKEN, {}))
     if config.unsafe_no_fsync:
         found.append(("fsync is disabled; a crash of this machine causes data loss", {}))
     ineffective = ineffective_gates(config)

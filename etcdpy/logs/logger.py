@@ -156,19 +156,24 @@ def open_logger(
     rotation: Rotation | None = None,
 ) -> Logger:
     """Create a logger for these outputs. Raises BadLogSetting."""
-    parsed = Level.parse(level)
+    check_log_settings(outputs, level, log_format, rotation)
+    sinks = [open_sink(output, rotation) for output in outputs or (DEFAULT,)]
+    return Logger(Level.parse(level), sinks, console=log_format == "console")
+
+
+def check_log_settings(
+    outputs: Sequence[str], level: str, log_format: str, rotation: Rotation | None
+) -> None:
+    """Raise BadLogSetting if the arguments of `open_logger` are invalid. Opens nothing."""
+    Level.parse(level)
     if log_format not in ("json", "console"):
         raise BadLogSetting(f"unknown log format: {log_format}, supported values json, console")
-    if not outputs:
-        outputs = (DEFAULT,)
     if DEFAULT in outputs and len(outputs) > 1:
         raise BadLogSetting('multi logoutput for "default" is not supported yet')
     if rotation is not None and (len(outputs) != 1 or not is_file(outputs[0])):
         raise BadLogSetting(
             "--log-outputs requires a single file path when --log-rotate-config-json is defined"
         )
-    sinks = [open_sink(output, rotation) for output in outputs]
-    return Logger(parsed, sinks, console=log_format == "console")
 
 
 _second_text: tuple[int, str] = (-1, "")

@@ -111,13 +111,7 @@ def lock_data_directory(where: Layout) -> int:
     Raises:
         DataDirectoryError: another process uses the directory, or it cannot be written.
     """
-    if (where.data_dir / "member").is_dir() and (where.data_dir / "proxy").is_dir():
-        raise DataDirectoryError("invalid datadir; both member and proxy directories exist")
-    if (where.data_dir / STAGING_NAME).is_dir() and not (where.data_dir / "member").exists():
-        raise DataDirectoryError(
-            f"a restore or an import into {where.data_dir} has not finished. Run it again, or remove "
-            f"{where.data_dir / STAGING_NAME} to start without data"
-        )
+    check_is_usable(where)
     try:
         make_directories(where.snap_dir)
         descriptor = os.open(where.data_dir / "member" / "lock", os.O_RDWR | os.O_CREAT, 0o600)
@@ -131,6 +125,17 @@ def lock_data_directory(where: Layout) -> int:
             f"cannot access data directory: {where.data_dir} is in use by another process"
         ) from None
     return descriptor
+
+
+def check_is_usable(where: Layout) -> None:
+    """Raise DataDirectoryError for the directory of a v2 proxy or of an unfinished restore."""
+    if (where.data_dir / "member").is_dir() and (where.data_dir / "proxy").is_dir():
+        raise DataDirectoryError("invalid datadir; both member and proxy directories exist")
+    if (where.data_dir / STAGING_NAME).is_dir() and not (where.data_dir / "member").exists():
+        raise DataDirectoryError(
+            f"a restore or an import into {where.data_dir} has not finished. Run it again, or remove "
+            f"{where.data_dir / STAGING_NAME} to start without data"
+        )
 
 
 def make_directories(path: Path) -> list[Path]:

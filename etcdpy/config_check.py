@@ -1,0 +1,169 @@
+"""`etcdpy --check-config`: finds what would stop a member, without writing a file or using the network."""
+
+from __future__ import annotations
+
+import datetime
+import os
+import sys
+from dataclasses import dataclass, field
+from importlib.util import find_spec
+from itertools import combinations
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from etcdpy.cluster.bootstrap import BootstrapError, check_advertised_urls, check_duplicates, check_local_name
+from etcdpy.cluster.urls import is_ip
+from etcdpy.config import validation
+from etcdpy.config.value_types import ConfigError
+from etcdpy.http1.listening import is_wildcard
+from etcdpy.logs.logger import Logger, check_log_settings
+from etcdpy.logs.outputs import BadLogSetting, Rotation, is_file
+from etcdpy.redaction import hide_in_message
+from etcdpy.server.startup import bootstrap
+from etcdpy.tls.files import read_authorities, read_key_pair
+from etcdpy.tls.member_files import find_file_problems
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from etcdpy.config.settings import Config
+    from etcdpy.config.sources import DeferredLog
+
+# Parents first, because looking for a module imports them.
+TRACING_PACKAGES = ("opentelemetry", "opentelemetry.sdk", "opentelemetry.exporter")
+
+
+@dataclass(slots=True)
+class Findings:
+    """The lines of the report. A member starts in spite of warnings."""
+
+    warnings: list[str] = field(default_factory=list)
+    errors: list[str] = field(default_factory=list)
+
+
+def report(settings: Config | ConfigError, messages: Sequence[DeferredLog]) -> bool:
+    """Print the problems of the settings, or why they could not be read. Return whether they are valid."""
+    found = Findings([_line(one.message, one.fields) for one in messages if one.level == "warn"])
+    if isinstance(settings, ConfigError):
+        found.errors.append(_error_line(settings))
+    else:
+        _check(settings, found)
+    lines = [*(f"warning: {text}" for text in found.warnings), *(f"error: {text}" for text in found.errors)]
+    sys.stderr.write("".join(f"{line}\n" for line in lines))
+    sys.stdout.write(f"The configuration is {'not valid' if found.errors else 'valid'}.\n")
+    return not found.errors
+
+
+def _check(config: Config, found: Findings) -> None:
+    for step in (_check_flags, _check_log, _check_addresses, _check_directories, _check_cluster, _check_tls):
+        try:
+            step(config, found)
+        except ConfigError as error:
+            found.errors.append(_error_line(error))
+        except (BadLogSetting, BootstrapError, bootstrap.DataDirectoryError, OSError) as error:
+            found.errors.append(str(error))
+
+
+def _check_flags(config: Config, found: Findings) -> None:
+    validation.check(config)
+    if config.client_cert_auth and not any(url.is_secure for url in config.listen_client_urls):
+        found.warnings.append("--client-cert-auth has no effect on http; use https in --listen-client-urls")
+    warnings = validation.find_warnings(config)
+    found.warnings += [_line(text, fields) for text, fields in warnings if text not in validation.ROUTINE]
+    if config.enable_distributed_tracing and not all(map(find_spec, TRACING_PACKAGES)):
+        raise ConfigError(validation.NEEDS_TRACING)
+
+
+def _check_log(config: Config, found: Findings) -> None:
+    rotation = Rotation.parse(config.log_rotation_config_json) if config.enable_log_rotation else None
+    check_log_settings(config.log_outputs, config.log_level, config.log_format, rotation)
+    for output in filter(is_file, config.log_outputs):
+        _check_writable("--log-outputs", Path(output), found, is_directory=False)
+
+
+def _check_addresses(config: Config, found: Findings) -> None:
+    """Find listeners of different flags that need the same port."""
+    listeners = [
+        (flag, url)
+        for flag, urls in (
+            ("--listen-client-urls", config.listen_client_urls),
+            ("--listen-metrics-urls", config.listen_metrics_urls),
+            ("--listen-peer-urls", config.listen_peer_urls),
+            ("--listen-client-http-urls", config.listen_client_http_urls),
+        )
+        for url in urls
+        if url.port
+    ]
+    for (flag, url), (other_flag, other) in combinations(listeners, 2):
+        hosts = [one.host.replace("localhost", "127.0.0.1") for one in (url, other)]
+        is_covered = any(map(is_wildcard, hosts)) and (":" in hosts[0]) == (":" in hosts[1])
+        overlap = flag != other_flag if hosts[0] == hosts[1] else is_covered
+        if url.port == other.port and overlap and not config.socket_reuse_port:
+            found.errors.append(f"{flag} {url} and {other_flag} {other} use the same port; change one")
+
+
+def _check_directories(config: Config, found: Findings) -> None:
+    where = bootstrap.layout(config)
+    _check_writable("--data-dir", where.snap_dir, found)
+    if config.wal_dir is not None:
+        _check_writable("--wal-dir", where.wal_dir, found)
+    bootstrap.check_is_usable(where)
+    if where.snap_dir.is_dir():
+        bootstrap.check_data_directory(config, Logger.silent())
+
+
+def _check_writable(flag: str, path: Path, found: Findings, *, is_directory: bool = True) -> None:
+    """Check that a path can be written, or created together with its parents."""
+    path = path.absolute()
+    existing = next(one for one in (path, *path.parents) if os.path.lexists(one))
+    needs_directory = is_directory or existing != path
+    if existing.is_dir() != needs_directory:
+        cause = "is not a directory" if needs_directory else "is a directory"
+        found.errors.append(f"{flag}: {existing} {cause}; choose another path")
+    elif not os.access(existing, os.W_OK | (os.X_OK if needs_directory else 0)):
+        found.errors.append(f"{flag}: this user may not write to {existing}; change its owner or the path")
+
+
+def _check_cluster(config: Config, found: Findings) -> None:
+    """Check `--initial-cluster`, if the member would use it."""
+    has_data = bootstrap.layout(config).wal_dir.is_dir() and bootstrap.has_data(config)
+    if has_data or config.discovery_srv or config.discovery_endpoints:
+        return
+    urls_by_name = validation.check_initial_cluster(config)
+    check_local_name(urls_by_name, config.name)
+    check_duplicates(urls_by_name)
+    if config.is_joining:
+        return
+    advertised = config.initial_advertise_peer_urls
+    try:
+        check_advertised_urls(advertised, urls_by_name, config.name)
+    except BootstrapError as error:
+        urls = (*advertised, *urls_by_name[config.name])
+        if all(url.is_unix or is_ip(url.host) or url.host == "localhost" for url in urls):
+            raise
+        found.warnings.append(f"{error}; the member starts only if DNS gives both the same address")
+
+
+def _check_tls(config: Config, found: Findings) -> None:
+    errors, warnings = find_file_problems(config, datetime.datetime.now(datetime.UTC))
+    found.errors += errors
+    found.warnings += warnings
+    if config.discovery_cacert:
+        read_authorities(config.discovery_cacert, found.warnings.append)
+    if config.discovery_cert:
+        read_key_pair(config.discovery_cert, config.discovery_key, found.warnings.append)
+
+
+def _error_line(error: ConfigError) -> str:
+    fields = error.fields
+    return _line(str(fields.pop("error")), fields)
+
+
+def _line(message: str, fields: Mapping[str, object]) -> str:
+    """Return a log message as `file:line: message (details); remedy`."""
+    details = dict(fields)
+    place = ":".join(str(part) for part in (details.pop("path", ""), details.pop("line", 0)) if part)
+    hint = details.pop("hint", "")
+    if details:
+        message += f" ({', '.join(f'{name}: {value}' for name, value in details.items())})"
+    return hide_in_message(f"{place}{': ' if place else ''}{message}{'; ' if hint else ''}{hint}")

@@ -1,0 +1,100 @@
+"""`etcdpy --check-config` reports what would stop a member, and changes nothing."""
+
+import os
+import socket
+from pathlib import Path
+
+import pytest
+
+from etcdpy import cli
+from tests.support.pki import Authority
+from tests.support.server import Server
+
+VALID, NOT_VALID = "The configuration is valid.\n", "The configuration is not valid.\n"
+
+
+@pytest.fixture
+def check(monkeypatch, tmp_path, capfd):
+    """A function that checks flags. It returns the exit code and the lines on standard error."""
+    for name in [name for name in os.environ if name.startswith("ETCD_")]:
+        monkeypatch.delenv(name)
+    monkeypatch.chdir(tmp_path)
+    Path("file").touch()
+
+    def run(*flags):
+        before = sorted(tmp_path.rglob("*"))
+        with monkeypatch.context() as patch:
+            patch.setattr(socket, "socket", None)
+            patch.setattr(socket, "getaddrinfo", None)
+            code = cli.main(["--check-config", *flags])
+        assert sorted(tmp_path.rglob("*")) == before
+        printed = capfd.readouterr()
+        assert printed.out == (NOT_VALID if code else VALID)
+        return code, printed.err.splitlines()
+
+    import etcdpy.config_check  # noqa: F401 - its imports need the real `socket`
+
+    return run
+
+
+def test_valid_settings_create_nothing(check):
+    url = "https://127.0.0.1:1"
+    flags = ["--name=a", "--data-dir=d/a", "--wal-dir=w", "--log-outputs=l/a.log", "--enable-log-rotation"]
+    flags += [
+        f"--listen-client-urls={url}",
+        f"--advertise-client-urls={url}",
+        "--auto-tls",
+        "--peer-auto-tls",
+    ]
+    assert check(*flags) == (0, [])
+
+
+@pytest.mark.parametrize(
+    ("flag", "error"),
+    [
+        ("--election-timeout=0", "--election-timeout must be >0"),
+        ("--log-level=loud", 'unrecognized level: "loud"'),
+        ("--log-outputs=.", "is a directory; choose another path"),
+        ("--data-dir=file/a", "file is not a directory"),
+        ("--wal-dir=file", "file is not a directory"),
+        ("--listen-metrics-urls=http://127.0.0.1:2379", "use the same port"),
+        ("--initial-cluster=b=http://localhost:2380", 'couldn\'t find local name "a"'),
+        ("--initial-cluster=a=http://127.0.0.1:1", "missing from --initial-advertise-peer-urls"),
+        ("--initial-cluster=a=localhost", "error setting up initial cluster"),
+        ("--trusted-ca-file=ca.pem", "CA file ca.pem does not exist"),
+        ("--discovery-cacert=file", "CA file file is empty"),
+        ("--config-file=none.yml", "none.yml: open none.yml: no such file or directory; give"),
+    ],
+)
+def test_each_mistake_gets_one_error(check, flag, error):
+    code, (line,) = check("--name=a", "--data-dir=d", flag)
+    assert code == 1
+    assert line.startswith("error: ")
+    assert error in line
+
+
+def test_certificates_are_read_and_all_errors_reported(check, tmp_path):
+    authority = Authority(tmp_path)
+    server, other = authority.server(), authority.server("other")
+    flags = ["--name=a", "--data-dir=d", *server.server_flags]
+    assert check(*flags) == (0, [])
+    code, lines = check(*flags, other.server_flags[1], "--log-format=xml")
+    assert (code, len(lines)) == (1, 2)
+    assert "does not match certificate file" in lines[1]
+
+
+def test_warnings_name_their_line_and_do_not_fail(check):
+    Path("c.yml").write_text("name: a\ndata-dir: d\nmax-wal: 3\ninitial-cluster: a=http://a.example:2380\n")
+    code, lines = check("--config-file=c.yml")
+    assert code == 0
+    assert (
+        lines[0] == "warning: c.yml:3: ignored unknown key max-wal in the config file; did you mean max-wals?"
+    )
+    assert lines[1].endswith("only if DNS gives both the same address")
+
+
+@pytest.mark.cluster
+def test_running_member_is_checked_without_its_initial_cluster(check, candidate, tmp_path_factory):
+    with Server(candidate, tmp_path_factory.mktemp("running")) as server:
+        flags = ("--name=a", f"--data-dir={server.data_directory}", "--initial-cluster=b=http://127.0.0.1:1")
+        assert check(*flags) == (0, [])
