@@ -107,6 +107,8 @@ def _read_document(document: Document) -> ConfigFile:
     elif content is not None:
         text = json_error(f"cannot unmarshal {json_type(content)} into Go value of type embed.configYAML")
         raise ConfigError(text, hint=syntax_hint(str(content)))
+    if not content and not document.ignored:
+        found.warnings.append(FileWarning(1, "the config file is empty", "all settings have their defaults"))
     found.warnings.extend(FileWarning(line, IGNORED_PART, hint) for line, hint in document.ignored)
     found.warnings.sort(key=lambda warning: warning.line)
     return found

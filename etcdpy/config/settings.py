@@ -77,7 +77,7 @@ class Config(
 
     def __post_init__(self) -> None:
         if self.data_dir == DATA_DIR_DEFAULT:
-            self.data_dir = self.data_dir.with_name(f"{self.name}.etcd")
+            self.data_dir = self.data_dir.parent / f"{self.name}.etcd"
         for attribute, default in DEFAULTS_FOR_ZERO.items():
             if not getattr(self, attribute):
                 setattr(self, attribute, default)

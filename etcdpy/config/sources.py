@@ -39,6 +39,7 @@ DISCOVERY_FLAGS = ("discovery", "discovery-srv", "discovery-srv-name", "discover
 EMPTY_IS_DEFAULT = ("initial-cluster-state", "self-signed-cert-validity")
 # Cluster and member ids are derived from these, so they have to be read exactly as etcd reads them.
 TOKEN_FLAGS = ("initial-cluster-token", "discovery-token")
+ENVIRONMENT_FILE_HINT = "save the environment file with LF line ends, and without quotes if Docker reads it"
 
 # The type of ignored flags, which accept any value or none.
 IGNORED: ValueType[str] = ValueType("", str, str, str, is_bool=True)
@@ -270,6 +271,8 @@ def variable_text(name: str, environment: Mapping[str, str], messages: list[Defe
     """Return the value of a flag's variable, without the CR or the quotes of an environment file."""
     variable = variable_of(name)
     given = environment.get(variable, "")
+    if f"\r{PREFIX}" in given:
+        raise ConfigError(f"{variable} contains further variables", hint=ENVIRONMENT_FILE_HINT)
     text = unwrap(given)
     if text == given:
         return text
@@ -278,8 +281,7 @@ def variable_text(name: str, environment: Mapping[str, str], messages: list[Defe
     elif name in TOKEN_FLAGS or is_secret(name):
         text = given.removesuffix("\r")
     action = "kept" if text == given else "removed"
-    hint = "save the environment file with LF line ends, and without quotes if Docker reads it"
-    fields = {"variable-name": variable, "hint": hint}
+    fields = {"variable-name": variable, "hint": ENVIRONMENT_FILE_HINT}
     messages.append(DeferredLog("warn", f"{action} quotes or white space around a variable's value", fields))
     return text
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
@@ -18,12 +19,14 @@ UNDECODABLE = "\ufffd"
 SYNTAX_HINT = "write one `key: value` per line with a space after the colon, and align the keys of a block"
 # Patterns of a line with a syntax error, and the remedy. The first match is used.
 LINE_HINTS = (
+    (r"^\s*(//|/\*|;|```)", "remove this line, or start a comment with #"),
     (r"^ *\t", "indent with spaces instead of tabs"),
     ("[\xa0\u2000-\u200b\u202f\u3000\ufeff]", "replace the invisible character in this line by a space"),
     (r"^\s*(export +)?ETCD_\w+=", "this is an environment file; load it with the shell, systemd or Docker"),
     (r'"[^"]*\\', "put a value with backslashes in single quotes"),
     (r":\s+([*&!%@`]|\[[0-9a-fA-F:]+\]:|.*:(\s|$))", "put the value in quotes"),
 )
+_KEY_OR_COMMENT = re.compile(r"^\s*(#|-|$)|:(\s|$)", re.ASCII)
 
 
 class _Loader(yaml.SafeLoader):
@@ -97,7 +100,7 @@ def parse_document(data: bytes) -> Document:
         document = Document(loader.construct_document(root))
     except (yaml.YAMLError, ValueError, LookupError, AttributeError, RecursionError) as error:
         # PyYAML raises the general errors for a value that does not fit its tag, such as `!!bool x`.
-        raise _syntax_error(error, text) from error
+        return _parse_json(text, _syntax_error(error, text))
     for key, line in keys:
         if key in document.lines:
             document.ignored.append((document.lines[key], f"{key} is set again in line {line}; remove one"))
@@ -110,6 +113,16 @@ def parse_document(data: bytes) -> Document:
 def syntax_hint(line: str) -> str:
     """Return the remedy for a line that is not a YAML key with its value."""
     return next((hint for pattern, hint in LINE_HINTS if re.search(pattern, line)), SYNTAX_HINT)
+
+
+def _parse_json(text: str, error: ConfigError) -> Document:
+    """Parse JSON that is not valid YAML, for example with escaped surrogate pairs. Else raise `error`."""
+    try:
+        content = json.loads(text)
+        json.dumps(content, ensure_ascii=False).encode()  # refuses half of a pair
+    except (ValueError, RecursionError):
+        raise error from None
+    return Document(content)
 
 
 def _keys(node: Any, prefix: str) -> Iterator[tuple[str, int]]:
@@ -150,8 +163,11 @@ def _syntax_error(error: Exception, text: str) -> ConfigError:
     # A missing colon is noticed only in the next line.
     if start is not None and "expected ':'" in problem:
         line = start.line + 1
+    lines = ["", *text.split("\n")]
+    if line > 1 and not _KEY_OR_COMMENT.search(before := lines[line - 1]):
+        line -= "mapping values" in problem or syntax_hint(before) != SYNTAX_HINT
     where = f"line {line}: " if line else ""
-    hint = syntax_hint(text.split("\n")[line - 1] if line else "")
+    hint = syntax_hint(lines[min(line, len(lines) - 1)])
     if isinstance(error, yaml.reader.ReaderError):
         hint = "remove the control character, or save the file as plain text in UTF-8"
     return ConfigError(f"error converting YAML to JSON: yaml: {where}{problem}", hint=hint, line=line)

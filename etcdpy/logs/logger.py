@@ -44,11 +44,11 @@ class Level(IntEnum):
 
     @classmethod
     def parse(cls, text: str) -> Level:
-        """Parse a level in lower case or in capitals, as in zap. Raises BadLogSetting."""
-        name = text if text != "" else "info"
-        if name not in (name.lower(), name.upper()) or name.upper() not in cls.__members__:
+        """Parse a level in any case, as zap does. Raises BadLogSetting."""
+        name = {"": "INFO", "WARNING": "WARN"}.get(text.upper(), text.upper())
+        if name not in cls.__members__:
             raise BadLogSetting(f'unrecognized level: "{text}"')
-        return cls[name.upper()]
+        return cls[name]
 
 
 class Logger:

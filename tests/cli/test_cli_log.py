@@ -172,7 +172,6 @@ def test_lines_are_written_to_all_outputs(tmp_path: Path, capfd: pytest.CaptureF
     ("open_", "message"),
     [
         (lambda: open_logger(level="zz"), 'unrecognized level: "zz"'),
-        (lambda: open_logger(level="Info"), 'unrecognized level: "Info"'),
         (lambda: open_logger(log_format="xml"), "unknown log format: xml, supported values json, console"),
         (lambda: open_logger(("default", "x")), 'multi logoutput for "default" is not supported yet'),
         (
@@ -281,3 +280,7 @@ def test_python_warnings_and_logs_are_captured(monkeypatch: pytest.MonkeyPatch) 
     line = lines.last
     assert (line["level"], line["logger"], line["msg"]) == ("error", "asyncio", "a task failed")
     assert line["error"] == "TimeoutError"
+
+
+def test_levels_are_spelt_as_in_zap() -> None:
+    assert [Level.parse(text) for text in ("Info", "warning", "")] == [Level.INFO, Level.WARN, Level.INFO]

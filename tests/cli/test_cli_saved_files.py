@@ -36,6 +36,8 @@ ACCEPTED_BY_ETCD = {
 }
 ACCEPTED = ACCEPTED_BY_ETCD | {
     "UTF-16 without a mark": YAML.encode("utf-16-le"),
+    "JSON after a tab": b"\t" + json.dumps(CONTENT).encode(),
+    "JSON with a surrogate pair": json.dumps(CONTENT | {"wal-dir": "\U0001f4be"}).encode(),
     "UTF-32": YAML.encode("utf-32"),
     "comment in Latin-1": "# für alle\n".encode("latin-1") + YAML.encode(),
     "tabs in empty lines": YAML.replace("\n", "\n\t\n\t# note\n").encode(),
@@ -117,6 +119,7 @@ def test_empty_value_is_the_default(line):
         ("client-crl-file: a", 1, "--client-crl-file exists only as a flag"),
         ("proxy-failure-wait: 5000", 1, "etcd no longer has this setting"),
         ("debug: true", 1, "use log-level"),
+        ("# nothing", 1, "all settings have their defaults"),
         ("zebra: 1", 1, "`etcdpy --help` lists the settings"),
         ("name: a\n\nname: b", 1, "name is set again in line 3"),
         ("socket-options: {reuse-port: y}\nsocket-options: {reuse-port: n}", 1, "set again in line 2"),
@@ -144,6 +147,8 @@ def test_settings_beside_a_file_are_named():
         ("name: a\nsocket-options:\n\treuse-port: true", 3, "indent with spaces"),
         ("name: a\ndata-dir:b\nwal-dir: c", 2, "a space after the colon"),
         ("name: a\ndata-dir:\xa0b\n", 2, "invisible character"),
+        ("name:\xa0a\ndata-dir: b\n", 1, "invisible character"),
+        ('{\n// note\n"name": "a"}', 2, "start a comment with #"),
         ("name: a\ncors: *", 2, "put the value in quotes"),
         ('data-dir: "C:\\data"', 1, "single quotes"),
         ('data-dir: "C:\\0"', 1, "single quotes"),
@@ -209,6 +214,15 @@ def test_variables_lose_what_an_environment_file_adds(form):
     config, warnings = read(environment={f"ETCD_{name}": form.format(one) for name, one in values.items()})
     assert config == read(environment={f"ETCD_{name}": one for name, one in values.items()})[0]
     assert {one.get("variable-name") for one in warnings} >= {f"ETCD_{name}" for name in values}
+
+
+def test_environment_file_with_only_cr_is_refused():
+    with pytest.raises(ConfigError, match="ETCD_NAME contains further variables"):
+        read(environment={"ETCD_NAME": "a\rETCD_DATA_DIR=/data"})
+
+
+def test_name_may_contain_a_slash():
+    assert str(read("name: rack/a")[0].data_dir) == "rack/a.etcd"
 
 
 def test_existing_directory_and_token_keep_their_quotes(tmp_path):
