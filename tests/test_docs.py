@@ -38,6 +38,11 @@ def test_linked_pages_exist(page: Path) -> None:
         assert not anchor or anchor in anchors(text), f"{target}#{anchor}"
 
 
+def test_index_lists_every_page() -> None:
+    linked = {f"docs/{target}" for target, _ in PAGE_LINK.findall((ROOT / "docs" / "README.md").read_text())}
+    assert {page.as_posix() for page in PAGES if page.parts[0] == "docs"} - linked == {"docs/README.md"}
+
+
 @cache
 def definitions(path: Path) -> frozenset[str]:
     """Return the names of all classes and functions of a file, those in classes with the class's name."""

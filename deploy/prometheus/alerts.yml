@@ -1,4 +1,5 @@
 # Alerts for clusters of etcdpy, of etcd, or of both. `promtool test rules alerts_test.yml` tests them.
+# Each runbook_url is a path in etcdpy's repository: put the address of your copy before it.
 groups:
 - name: etcd
   rules:
@@ -8,6 +9,7 @@ groups:
     labels:
       severity: warning
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdmemberdown
       description: >-
         {{ $labels.instance }} does not respond.
         The cluster stops if half of its members or more are down.
@@ -18,6 +20,7 @@ groups:
     labels:
       severity: critical
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdquorumlost
       description: >-
         {{ $labels.job }} has only {{ $value }} running members, which is no majority.
         Writes and linearizable reads fail. Start the other members.
@@ -28,6 +31,7 @@ groups:
     labels:
       severity: critical
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdnoleader
       description: >-
         {{ $labels.instance }} has no leader.
         It cannot reach a majority of the members.
@@ -38,6 +42,7 @@ groups:
     labels:
       severity: warning
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdleaderchangesoften
       description: >-
         {{ $labels.job }} changed its leader {{ $value | printf "%.0f" }} times in 15 minutes.
         Usual reasons: slow disks, busy processors, or a network that loses packets.
@@ -48,6 +53,7 @@ groups:
     labels:
       severity: warning
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdproposalsfail
       description: >-
         {{ $value | printf "%.0f" }} writes failed in 15 minutes on {{ $labels.instance }}.
         Each election can fail a few. If it continues, the members have no stable leader.
@@ -58,6 +64,7 @@ groups:
     labels:
       severity: warning
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdslowfsync
       description: >-
         Fsync of the log takes {{ $value | humanizeDuration }} on {{ $labels.instance }} (99th percentile).
         Every write waits for it. The disk is too slow, or others use it.
@@ -68,6 +75,7 @@ groups:
     labels:
       severity: warning
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdslowcommit
       description: >-
         A commit of the database takes {{ $value | humanizeDuration }} on {{ $labels.instance }} (99th percentile).
         The disk is too slow, or others use it.
@@ -78,6 +86,7 @@ groups:
     labels:
       severity: warning
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdeventloopdelayed
       description: >-
         The event loop of {{ $labels.instance }} is {{ $value | humanizeDuration }} late (99th percentile).
         Heartbeats, renewals and all requests wait as long. The log line "event loop was blocked" names the work.
@@ -88,6 +97,7 @@ groups:
     labels:
       severity: warning
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdbacklogpersists
       description: >-
         At least {{ $value | humanize }} items of the kind {{ $labels.kind }} wait on {{ $labels.instance }},
         and their number does not fall. The member gets more of this work than it can do.
@@ -98,6 +108,7 @@ groups:
     labels:
       severity: warning
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdslowpeer
       description: >-
         {{ $labels.instance }} waits {{ $value | humanizeDuration }} for responses of member {{ $labels.To }}.
         Increase --heartbeat-interval and --election-timeout if the network is always as slow.
@@ -108,6 +119,7 @@ groups:
     labels:
       severity: warning
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdquotanearlyfull
       description: >-
         The database of {{ $labels.instance }} has used {{ $value | humanizePercentage }} of its quota.
         All writes stop when it is full. Compact the history, or increase --quota-backend-bytes.
@@ -122,6 +134,7 @@ groups:
     labels:
       severity: warning
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdvolumefillsup
       description: >-
         Only {{ $value | humanizePercentage }} of the {{ $labels.volume }} volume of {{ $labels.instance }} is free.
         When it is full, the member ends or stops all writes. Free some space, or enlarge the volume.
@@ -131,6 +144,7 @@ groups:
     labels:
       severity: critical
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdalarm
       description: >-
         Member {{ $labels.server_id }} of {{ $labels.job }} has raised the alarm {{ $labels.alarm_type }}.
         The cluster refuses writes. Remove the cause, then run `etcdctl alarm disarm`.
@@ -141,6 +155,7 @@ groups:
     labels:
       severity: warning
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdfewfiledescriptors
       description: >-
         {{ $labels.instance }} has opened {{ $value | humanizePercentage }} of its file descriptors.
         New connections are refused when none is left.
@@ -152,6 +167,7 @@ groups:
     labels:
       severity: critical
     annotations:
+      runbook_url: docs/operate/alerts.md#etcdcertificateexpires
       description: >-
         The certificate {{ $labels.name }} expires in {{ $value | humanizeDuration }}.
         cert-manager has not renewed it. `kubectl describe certificate` shows the reason.

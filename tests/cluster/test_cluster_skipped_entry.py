@@ -1,4 +1,4 @@
-"""The repair steps in docs/robustness.md, section "A member that skipped an entry"."""
+"""The repair steps in docs/operate/repair.md, for a member that has skipped an entry."""
 
 from __future__ import annotations
 

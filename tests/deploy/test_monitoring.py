@@ -26,9 +26,13 @@ PROMETHEUS = DEPLOY / "prometheus"
 METRIC = re.compile(r"\b(?:etcd|etcdpy|grpc_server|process)_\w+")
 
 
-def alert_queries() -> list[str]:
+def alerts() -> list[dict]:
     groups = yaml.safe_load((PROMETHEUS / "alerts.yml").read_text())["groups"]
-    return [rule["expr"] for group in groups for rule in group["rules"]]
+    return [rule for group in groups for rule in group["rules"]]
+
+
+def alert_queries() -> list[str]:
+    return [rule["expr"] for rule in alerts()]
 
 
 def dashboard_queries() -> list[str]:
@@ -45,6 +49,13 @@ def promtool(*arguments: str | Path) -> None:
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_each_alert_links_to_its_remedy() -> None:
+    page = "docs/operate/alerts.md"
+    remedies = re.findall(r"(?m)^## (\w+)\n\n[^#]", (DEPLOY.parent / page).read_text())
+    links = {rule["alert"]: rule["annotations"]["runbook_url"] for rule in alerts()}
+    assert links == {name: f"{page}#{name.lower()}" for name in remedies}
 
 
 @pytest.mark.external
