@@ -1,0 +1,84 @@
+"""Turns a page of the manual into a shell script. CONTRIBUTING.md has the rules for such pages."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+PART = re.compile(
+    r"^ *<!-- (?P<comment>.*?)-->\n|^ *```(?P<language>\w*)\n(?P<code>.*?)^ *```$", re.DOTALL | re.MULTILINE
+)
+INDENTED_BLOCK = re.compile(r"\n\n {4,}\S")
+OUR_COMMAND = re.compile(r"(\$ )?etcd(py)?(ctl|utl)? (-|[a-z]+ )")
+# Programs that change the machine, need another one, or wait for a person.
+UNAVAILABLE = ("docker", "kubectl", "systemctl", "journalctl", "pip", "ssh", "scp", "cfssl", "kubeadm", "age")
+HOST = re.compile(r"(?<![\w.])\d+(?:\.\d+){3}\b|(?<=://)(?:\[[^]]*\]|[a-z][\w.-]*)")
+LOCAL_HOST = re.compile(r"localhost|\[::1\]|(127|10)\.0\.0\.\d+")
+SYSTEM_PATH = re.compile(r"(?<![\w./}])/(?:etc|var|opt|usr|srv|mnt|tmp)/|~/")
+
+
+class BadPage(Exception):
+    """A page breaks a rule."""
+
+
+def script_of(page: str) -> str:
+    """Return the script of a page, with the addresses and ports that it shows. Raises BadPage."""
+    if INDENTED_BLOCK.search(PART.sub("block\n", page)):
+        raise BadPage("a code block is indented instead of fenced")
+    steps, directive = [], ("", "")
+    for part in PART.finditer(page):
+        line = page.count("\n", 0, part.start()) + 1
+        name, _, argument = (part["comment"] or "").partition(":")
+        if part["comment"] is None:
+            step = _block(part["language"], textwrap.dedent(part["code"]), *directive)
+            steps.append(f"echo '=== line {line}'\n{step}")
+            directive = ("", "")
+        elif name == "test":
+            steps.append(f"echo '=== line {line}'\n{textwrap.dedent(argument).strip()}")
+        elif name.strip() == "slow":
+            continue
+        elif page[part.end() :].lstrip(" ").startswith("```"):
+            directive = (name.strip(), argument.strip())
+        else:
+            raise BadPage(f"no code block follows the comment in line {line}")
+    text = "\n".join(steps)
+    if others := [host for host in HOST.findall(text) if not LOCAL_HOST.fullmatch(host)]:
+        raise BadPage(f"the test would use {others[0]}: write 127.0.0.1 or 10.0.0.N")
+    if found := SYSTEM_PATH.search(text):
+        raise BadPage(f"the test would use {found[0]}: write a relative path")
+    return text
+
+
+def _block(language: str, code: str, directive: str, argument: str) -> str:
+    if directive == "file":
+        return f"cat >{argument} <<'END_OF_FILE'\n{code}END_OF_FILE"
+    if language != "sh":
+        if language in ("", "bash", "shell", "console") or directive or OUR_COMMAND.match(code):
+            raise BadPage(f"commands need ```sh, and output needs ```text: {code}")
+        return ""
+    match directive:
+        case "":
+            return f'{{\n{code}}} >"$OUTPUT" 2>&1\nshow_output'
+        case "exit code":
+            return f"block() {{\n{code}}}\nexits_with {int(argument)} block"
+        case "repeat":
+            return f"block() {{\n{code}}}\neventually block"
+        case "not run":
+            _check_reason(argument, code)
+            return ""
+    raise BadPage(f"unknown comment: {directive}")
+
+
+def _check_reason(reason: str, code: str) -> None:
+    if reason.startswith("needs "):
+        program = reason.removeprefix("needs ")
+        if program in UNAVAILABLE and re.search(rf"\b{program}\b", code):
+            return
+    elif reason.startswith("tested by tests/") and (ROOT / reason.removeprefix("tested by ")).is_file():
+        return
+    raise BadPage(
+        f"'not run: {reason}' must be 'tested by' a test file, or 'needs' a program of the block "
+        f"among {', '.join(UNAVAILABLE)}"
+    )

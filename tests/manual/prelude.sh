@@ -1,0 +1,54 @@
+# The start of each page's script: functions for its `<!-- test: ... -->` comments.
+set -euo pipefail
+
+# member N [FLAG...]: starts mN of the cluster m1, m2, m3 at 10.0.0.N, with its data in mN.etcd.
+# SERVER=etcd makes it a member of etcd.
+member() {
+    "${SERVER:-etcdpy}" --name="m$1" \
+        --listen-client-urls="http://10.0.0.$1:2379" --advertise-client-urls="http://10.0.0.$1:2379" \
+        --listen-peer-urls="http://10.0.0.$1:2380" --initial-advertise-peer-urls="http://10.0.0.$1:2380" \
+        --initial-cluster=m1=http://10.0.0.1:2380,m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380 "${@:2}"
+}
+
+# three_members [FLAG...]
+three_members() {
+    member 1 "$@"
+    member 2 "$@"
+    member 3 "$@"
+}
+
+# printed TEXT: the last block has printed this text.
+printed() {
+    grep -qF -- "$1" "$OUTPUT.last"
+}
+
+# exits_with CODE COMMAND...
+exits_with() {
+    attempt "${@:2}"
+    [ "$status" -eq "$1" ]
+}
+
+# eventually COMMAND...: repeats a command until it succeeds, for a minute at most.
+eventually() {
+    local end=$((SECONDS + 60))
+    while true; do
+        attempt "$@"
+        [ "$status" -ne 0 ] || return 0
+        [ "$SECONDS" -lt "$end" ] || return 1
+        sleep 0.2
+    done
+}
+
+# Not part of a condition, because `set -e` has no effect there.
+attempt() {
+    set +e
+    (set -e; "$@") >"$OUTPUT" 2>&1
+    status=$?
+    set -e
+    show_output
+}
+
+show_output() {
+    cat "$OUTPUT"
+    mv "$OUTPUT" "$OUTPUT.last"
+}

@@ -1,0 +1,94 @@
+"""Runs the script of a page in a directory of its own, on loopback and on free ports."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+from etcdpy.testing.ports import free_ports, keep_reserved
+from tests.manual.page import ROOT
+from tests.support.groups import installed_program
+from tests.support.programs import clean_environment, reference_program
+
+HERE = Path(__file__).parent
+INSTALLED = Path(sys.executable).parent
+PORT = re.compile(r"(?<=[\w\]}]:)\d{4,5}\b")
+SECONDS_MAX = 240
+
+
+class ScriptFailed(Exception):
+    """A command has failed. The text has the output of the script and the end of each server's log."""
+
+
+def run(script: str, directory: Path) -> None:
+    """Run a script, and end all processes that it has started. Raises ScriptFailed."""
+    text = f"{(HERE / 'prelude.sh').read_text()}\n{script}\nready\n"
+    shown = sorted(set(PORT.findall(text)))
+    ports = dict(zip(shown, free_ports(len(shown)), strict=True))
+    text = PORT.sub(lambda port: str(ports[port[0]]), text).replace("10.0.0.", "127.0.0.")
+    for name in ("bin", "servers", "work"):
+        (directory / name).mkdir()
+    (directory / "script").write_text(text)
+    environment = clean_environment(
+        PATH=os.pathsep.join([str(directory / "bin"), str(INSTALLED), os.environ["PATH"]]),
+        PROGRAMS=json.dumps(_install_programs(script, directory / "bin")),
+        DEFAULT_URLS=f"http://127.0.0.1:{ports['2379']} http://127.0.0.1:{ports['2380']}",
+        SERVERS=str(directory / "servers"),
+        OUTPUT=str(directory / "output"),
+        REPOSITORY=str(ROOT),
+        no_proxy="*",
+    )
+    with keep_reserved(list(ports.values())):
+        code = _run_bash(directory, environment)
+    if code != 0:
+        files = [directory / "log", *directory.glob("output"), *sorted(directory.glob("servers/*.log"))]
+        raise ScriptFailed("\n".join(f"--- {file.name}\n{_tail(file)}" for file in files))
+
+
+def _install_programs(script: str, directory: Path) -> dict[str, str]:
+    """Write the commands that call `commands.py`, and return the paths of the real programs."""
+    programs = {name: str(INSTALLED / name) for name in ("etcdpy", "etcdpyctl")}
+    if re.search(r"(?<![\w./-])etcd(ctl|utl)?\s", script):
+        programs |= {name: reference_program(name) for name in ("etcd", "etcdctl", "etcdutl")}
+    if re.search(r"\bcurl\s", script):
+        programs["curl"] = installed_program("curl")
+    for name in (*programs, "ready", "stop"):
+        command = shlex.join([sys.executable, "-IS", str(HERE / "commands.py"), name])
+        (directory / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+        (directory / name).chmod(0o755)
+    return programs
+
+
+def _run_bash(directory: Path, environment: dict[str, str]) -> int | None:
+    """Return the exit code of the script, None if it takes too long."""
+    with (
+        (directory / "log").open("w") as log,
+        subprocess.Popen(
+            [installed_program("bash"), directory / "script"],
+            cwd=directory / "work",
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
+        ) as process,
+    ):
+        try:
+            return process.wait(SECONDS_MAX)
+        except subprocess.TimeoutExpired:
+            return None
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def _tail(file: Path) -> str:
+    lines = file.read_text(errors="replace").splitlines()
+    return "\n".join(lines[-6:] if file.suffix == ".log" else lines[-60:])

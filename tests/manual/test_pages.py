@@ -1,0 +1,62 @@
+"""Runs the commands of the operating pages."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.manual import shell
+from tests.manual.page import ROOT, BadPage, script_of
+
+PAGES = [ROOT / "docs" / "start.md", *sorted((ROOT / "docs" / "operate").glob("*.md"))]
+TEXTS = {page.stem: page.read_text() for page in PAGES}
+SLOW = "<!-- slow -->"
+
+
+@pytest.mark.parametrize("name", TEXTS)
+def test_page_follows_the_rules(name):
+    assert "etcdpy" in script_of(TEXTS[name]), "the page runs no command"
+
+
+@pytest.mark.external
+@pytest.mark.cluster
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.slow] * (SLOW in text)) for name, text in TEXTS.items()]
+)
+def test_commands_work(name, tmp_path):
+    shell.run(script_of(TEXTS[name]), tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("page", "complaint"),
+    [
+        ("Type\n\n    etcdpyctl version\n", "indented"),
+        ("```\nls\n```", "need ```sh"),
+        ("```text\netcdpyctl get a\n```", "need ```sh"),
+        ("<!-- not run: too hard -->\n```sh\nls\n```", "must be"),
+        ("<!-- not run: needs docker -->\n```sh\nls\n```", "must be"),
+        ("<!-- not run: tested by tests/missing.py -->\n```sh\nls\n```", "must be"),
+        ("<!-- skip -->\n```sh\nls\n```", "unknown comment"),
+        ("<!-- repeat -->\nText\n```sh\nls\n```", "no code block"),
+        ("```sh\necho http://0.0.0.0:2379\n```", "would use 0.0.0.0"),
+        ("```sh\necho https://etcd.example\n```", "would use etcd.example"),
+        ("```sh\necho --data-dir=/var/lib/etcd\n```", "would use /var/"),
+    ],
+)
+def test_page_that_breaks_a_rule_is_refused(page, complaint):
+    with pytest.raises(BadPage, match=complaint):
+        script_of(page)
+
+
+@pytest.mark.external
+@pytest.mark.parametrize(
+    "page",
+    [
+        "```sh\nfalse | cat\ntrue\n```",
+        "<!-- exit code: 1 -->\n```sh\ntrue\n```",
+        "```sh\necho one\n```\n<!-- test: printed two -->\n",
+        "```sh\netcdpy --no-such-flag\n```",
+    ],
+)
+def test_failure_is_noticed(page, tmp_path):
+    with pytest.raises(shell.ScriptFailed):
+        shell.run(script_of(page), tmp_path)
