@@ -36,7 +36,7 @@ VERSION_VARIABLE = "ETCD_VERSION"
 PREFIX = "ETCD_"
 DISCOVERY_FLAGS = ("discovery", "discovery-srv", "discovery-srv-name", "discovery-endpoints")
 # In a config file, an empty value or 0 selects the default of these.
-EMPTY_IS_DEFAULT = ("initial-cluster-state", "self-signed-cert-validity")
+EMPTY_IS_DEFAULT = ("cors", "initial-cluster-state", "self-signed-cert-validity")
 # Cluster and member ids are derived from these, so they have to be read exactly as etcd reads them.
 TOKEN_FLAGS = ("initial-cluster-token", "discovery-token")
 ENVIRONMENT_FILE_HINT = "save the environment file with LF line ends, and without quotes if Docker reads it"
@@ -105,8 +105,6 @@ def load(
     else:
         values = {**values, **from_environment(values.keys(), environment, messages)}
         values.pop(CONFIG_FILE, None)
-    if values.get("cors") == ():
-        del values["cors"]  # an explicit `*` would allow more than the default does
     explicit = frozenset(values)
     values, warnings = removed_flags.replace_removed(values)
     messages.extend(DeferredLog("warn", warning, {}) for warning in warnings)

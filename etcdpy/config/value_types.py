@@ -183,7 +183,12 @@ def parse_url_list(text: str) -> tuple[Url, ...]:
 
 def parse_origins(text: str) -> tuple[str, ...]:
     """Parse the allowed origins of `--cors`: `*` or URLs."""
-    return (text,) if text == "*" else parse_url_list(text)
+    return (text,) if text in ("*", "") else parse_url_list(text)
+
+
+def load_origins(value: object) -> tuple[str, ...]:
+    text = load_string(value)
+    return parse_origins(text) if text else ()
 
 
 def choice(*allowed: str) -> ValueType[str]:
@@ -221,7 +226,7 @@ HOST_NAMES: ValueType[tuple[str, ...]] = ValueType(
     "string", parse_set, lambda value: parse_set(load_string(value)), ",".join
 )
 ORIGINS: ValueType[tuple[str, ...]] = ValueType(
-    "string", parse_origins, lambda value: parse_origins(load_string(value)), ",".join, hint=URLS_HINT
+    "string", parse_origins, load_origins, ",".join, hint=URLS_HINT
 )
 URLS: ValueType[tuple[Url, ...]] = ValueType(
     "string", parse_url_list, lambda value: parse_url_list(load_string(value)), ",".join, hint=URLS_HINT

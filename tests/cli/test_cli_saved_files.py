@@ -136,6 +136,10 @@ def test_ignored_line_gets_one_warning(text, line, hint):
     assert hint in warning["hint"]
 
 
+def test_empty_cors_flag_allows_no_origin():
+    assert read(arguments=["--cors="])[0].cors == ("",)
+
+
 def test_settings_beside_a_file_are_named():
     (warning,) = read("name: a", ["--client-cert-auth"], {"ETCD_DATA_DIR": "b"})[1]
     assert warning["ignored"] == "--client-cert-auth, ETCD_DATA_DIR"
