@@ -12,6 +12,7 @@ from httptools import HttpParserError, HttpResponseParser
 
 from etcdpy.http1.flow_control import FlowControl
 from etcdpy.http1.name_lookups import find_addresses
+from etcdpy.tls.alerts import explain
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping
@@ -364,6 +365,9 @@ class _ClientConnection(FlowControl):
         has_length = "content-length" in self._headers or "transfer-encoding" in self._headers
         if self.status and not has_length and error is None:
             self._complete()  # a response without a length ends with the connection
+        elif isinstance(error, ssl.SSLError):
+            # In TLS 1.3, a server refuses our certificate only after our side of the handshake has ended.
+            self._complete(ssl.SSLError(1, f"tls: {explain(error)}"))
         else:
             self._complete(error or ConnectionResetError("the server closed the connection"))
 

@@ -11,6 +11,7 @@ import ipaddress
 import socket
 import threading
 from concurrent.futures import Future
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 
 # Different names at one time. A cluster has a few for each member.
 LOOKUPS_MAX = 256
+HOSTS_FILE = Path("/etc/hosts")
 
 _lock = threading.Lock()
 _running: dict[tuple[Callable[[str], list[str]], str], Future[list[str]]] = {}
@@ -33,7 +35,7 @@ async def find_addresses(host: str) -> list[str]:
 
 
 async def find_names(address: str) -> list[str]:
-    """Return the host name of an IP address in a list. Raises OSError if there is none."""
+    """Return all host names of an IP address. Raises OSError if there is none."""
     return await _look_up(_names, address)
 
 
@@ -43,7 +45,35 @@ def _addresses(host: str) -> list[str]:
 
 
 def _names(address: str) -> list[str]:
-    return [socket.getnameinfo((address, 0), socket.NI_NAMEREQD)[0].removesuffix(".")]
+    # The system's resolver returns one name. A pod in Kubernetes has one for each of its services.
+    first = socket.getnameinfo((address, 0), socket.NI_NAMEREQD)[0]
+    others = _names_in_hosts_file(address) or _names_in_dns(address)
+    return list(dict.fromkeys(name.removesuffix(".") for name in (first, *others)))
+
+
+def _names_in_hosts_file(address: str) -> list[str]:
+    try:
+        lines = HOSTS_FILE.read_text(errors="replace").splitlines()
+    except OSError:
+        return []
+    names: list[str] = []
+    for words in (line.partition("#")[0].split() for line in lines):
+        try:
+            if words and ipaddress.ip_address(words[0]) == ipaddress.ip_address(address):
+                names += words[1:]
+        except ValueError:
+            continue
+    return names
+
+
+def _names_in_dns(address: str) -> list[str]:
+    import dns.exception  # slow to import, and needed only for certificates with wildcards
+    import dns.resolver
+
+    try:
+        return [str(record) for record in dns.resolver.resolve_address(address)]
+    except dns.exception.DNSException:
+        return []
 
 
 async def _look_up(resolve: Callable[[str], list[str]], name: str) -> list[str]:

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.cluster.bootstrap import BootstrapError, new_cluster
@@ -212,8 +211,8 @@ def _channel(config: Config, endpoint: str) -> Any:
     is_secure = scheme == "https" if separator else not config.discovery_insecure_transport
     if not is_secure:
         return grpc.aio.insecure_channel(address, options)
-    ca, key, cert = (
-        Path(file).read_bytes() if file else None
-        for file in (config.discovery_cacert, config.discovery_key, config.discovery_cert)
-    )
+    from etcdpy.tls.files import read_as_pem
+
+    files = (config.discovery_cacert, config.discovery_cert, config.discovery_key)
+    ca, cert, key = read_as_pem(*(one or None for one in files))
     return grpc.aio.secure_channel(address, grpc.ssl_channel_credentials(ca, key, cert), options)

@@ -53,6 +53,7 @@ SNAPSHOT_ENVELOPE_BYTES_MAX = 64 * 1024 * 1024
 SMALL_BODY_BYTES_MAX = 64 * 1024
 # A snapshot upload is aborted if no data arrives for this time.
 SNAPSHOT_READ_TIMEOUT_S = 10.0
+ADDRESS_REFUSED = "the address from which you connect does not match the names in your peer certificate\n"
 
 
 class PeerListener:
@@ -89,8 +90,7 @@ class PeerListener:
         """Check the caller's address and call the handler of the path."""
         assert request.transport is not None, "a request without a connection"
         if self._tls is not None and not await self._tls.is_address_allowed(request.transport):
-            request.abort()
-            return None
+            return Response(401, ADDRESS_REFUSED)  # 403 would tell a member that it was removed
         path = request.path
         if path.startswith("/raft/stream/"):
             route: tuple[str, Handler] | None = ("GET", self._stream)

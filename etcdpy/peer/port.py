@@ -73,9 +73,10 @@ class PeerPort:
         """
         for url in urls:
             options: dict[str, Any] = {"backlog": BACKLOG}
+            factory: Any = self._listener.server
             if url.is_secure:
                 assert self._tls is not None, f"{url} without TLS files was not refused"
-                options |= {"ssl": self._tls.server_context, "ssl_handshake_timeout": HANDSHAKE_TIMEOUT_S}
+                factory = self._tls.accepting(factory, HANDSHAKE_TIMEOUT_S)
             elif self._member.config.peer_cert_file or self._member.config.peer_client_cert_auth:
                 # Allowed, because the files may be meant for outgoing connections only.
                 self._log.warn(
@@ -83,10 +84,10 @@ class PeerPort:
                 )
             if url.is_unix:
                 server = await self._loop.create_unix_server(
-                    self._listener.server, url.address, start_serving=False, **options
+                    factory, url.address, start_serving=False, **options
                 )
             else:
-                server = await bind_url(self._listener.server, url, self._member.config, **options)
+                server = await bind_url(factory, url, self._member.config, **options)
             self._servers.append(server)
 
     async def start(self, others: Sequence[ClusterMember]) -> None:
@@ -137,6 +138,8 @@ class PeerPort:
         if self._ticking is not None:
             self._ticking.cancel()
         await close_listeners(self._servers)
+        if self._tls is not None:
+            await self._tls.cancel_handshakes()
         await self.calls.stop()
         await self.transport.stop()
         await self._listener.server.close(STREAMS_CLOSE_TIMEOUT_S)

@@ -7,7 +7,6 @@ Without `--insecure-discovery`, only members with TLS are used whose certificate
 from __future__ import annotations
 
 import asyncio
-import ssl
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -15,7 +14,8 @@ from etcdpy.commandline.errors import CommandError
 from etcdpy.commandline.parser import Flag
 from etcdpy.logs.logger import error_text
 from etcdpy.peer.srv_discovery import DnsResolver, LookupFailed, find_client_endpoints
-from etcdpy.tls.settings import load_trusted_cas, path_or_none
+from etcdpy.tls.contexts import ReloadingContext
+from etcdpy.tls.settings import Setup
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -83,10 +83,9 @@ async def _select_verified(found: list[Endpoint], domain: str, ca_file: str, log
     """Return the endpoints that have a valid certificate for the domain. The others are logged."""
     log.info("validating discovered SRV endpoints", srv_server=domain, endpoints=_urls(found))
     try:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        load_trusted_cas(context, path_or_none(ca_file), ssl.Purpose.SERVER_AUTH)
+        context = ReloadingContext(Setup(is_server=False, ca=ca_file or None))
     except OSError as error:
-        verified, problems = [], [f"open {ca_file}: {error_text(error)}"]
+        verified, problems = [], [str(error)]
     else:
         results = await asyncio.gather(*(_find_problem(one.url, domain, context) for one in found))
         verified = [endpoint for endpoint, problem in zip(found, results, strict=True) if not problem]
@@ -99,7 +98,7 @@ async def _select_verified(found: list[Endpoint], domain: str, ca_file: str, log
     return verified
 
 
-async def _find_problem(url: str, domain: str, context: ssl.SSLContext) -> str:
+async def _find_problem(url: str, domain: str, context: ReloadingContext) -> str:
     """Return why an endpoint must not be used, or an empty text."""
     scheme, _, address = url.partition("://")
     if scheme != "https":

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ssl
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -24,8 +23,10 @@ from etcdpy.proxy.grpc.server import Proxy, ProxySettings
 from etcdpy.rpc.port.listeners import port_limits
 from etcdpy.server.exception_handler import ExceptionHandler
 from etcdpy.tls.certificates import BadCertificate
-from etcdpy.tls.identity import common_name, read_certificate
-from etcdpy.tls.settings import load_trusted_cas, path_or_none
+from etcdpy.tls.contexts import ReloadingContext
+from etcdpy.tls.files import read_certificates
+from etcdpy.tls.identity import common_name
+from etcdpy.tls.settings import Setup, path_or_none
 
 if TYPE_CHECKING:
     import signal
@@ -185,15 +186,9 @@ def read_settings(options: Options, port: Config, found: tuple[str, ...]) -> Pro
     ca, cert, key = (path_or_none(options.text(name)) for name in ("cacert", "cert", "key"))
     verify = not options.is_set("insecure-skip-tls-verify")
     tls = Tls(ca=ca, cert=cert, key=key, verify=verify) if ca or cert or key or not verify else None
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    if verify:
-        load_trusted_cas(context, ca, ssl.Purpose.SERVER_AUTH)
-    else:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
+    context = ReloadingContext(Setup(is_server=False, cert=cert, key=key, ca=ca, verifies=verify))
     if cert is not None:
-        context.load_cert_chain(cert, key)
-        name = common_name(read_certificate(cert))
+        name = common_name(read_certificates(cert)[0].data)
         if name:  # with --client-cert-auth, every client would have the permissions of this user
             raise CommandError(f"cert has non empty Common Name ({name}): {cert}")
     namespace = options.text("namespace").encode("utf-8", "surrogateescape")

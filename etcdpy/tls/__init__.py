@@ -1,1 +1,1 @@
-"""TLS for the client port and the peer port: certificates, cipher suites and SSL contexts."""
+"""TLS for both ports, the proxies and the client: certificate files, verification and SSL contexts."""

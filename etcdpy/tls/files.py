@@ -23,10 +23,9 @@ from etcdpy.tls.settings import BadTls
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    Warn = Callable[[str], None]
+    from etcdpy.tls.settings import Source
 
-# The path of a file, or its content.
-Source = bytes | str | Path
+    Warn = Callable[[str], None]
 
 # Larger than any bundle of authorities. A path such as /dev/zero must not fill the memory.
 FILE_BYTES_MAX = 16 << 20
@@ -89,6 +88,17 @@ def read_key_pair(cert: Source, key: Source, warn: Warn = lambda text: None) -> 
     else:
         _check_match(cert_file, key_file, [_has_key(one, private.public_key()) for one in certificates])
     return KeyPair(certificates, encode_pem(label, content))
+
+
+def read_as_pem(
+    ca: Source | None, cert: Source | None, key: Source | None
+) -> tuple[bytes | None, bytes | None, bytes | None]:
+    """Return the CAs, the certificate and the key of a client as plain PEM, None for what is not given."""
+    authorities = None if ca is None else certificates_pem(read_authorities(ca))
+    if cert is None:
+        return authorities, None, None
+    pair = read_key_pair(cert, cert if key is None else key)
+    return authorities, certificates_pem(pair.certificates), pair.key_pem
 
 
 def certificates_pem(certificates: Iterable[der.Certificate]) -> bytes:

@@ -39,7 +39,7 @@ def find_file_problems(config: Config, now: datetime.datetime) -> tuple[list[str
     for path in filter(None, (config.client_crl_file, config.peer_crl_file)):
         try:
             RevocationLists(Path(path))
-        except (OSError, BadCertificate) as error:
+        except BadCertificate as error:
             errors.append(str(error))
     return list(dict.fromkeys(errors)), list(dict.fromkeys(warnings))
 

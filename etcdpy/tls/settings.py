@@ -1,21 +1,17 @@
-"""Configures SSL contexts from flags: TLS versions, cipher suites, and trusted authorities.
-
-`rpc.port.tls` (clients) and `peer.tls` (other members) create the contexts and use these functions.
-Certificates can be replaced on disk while the server runs. Therefore both compare `TlsFiles.stamps` before
-each handshake and load the files again if they have changed.
-"""
+"""The settings of one side of TLS connections: files, versions, cipher suites, and whom it accepts."""
 
 from __future__ import annotations
 
 import ssl
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
-    from etcdpy.config.settings import Config
+# The path of a file, or its content.
+Source = bytes | str | Path
 
 # Go's names of the TLS 1.2 cipher suites that OpenSSL supports. Those of TLS 1.3 cannot be selected, as in
 # Go.
@@ -49,8 +45,13 @@ VERSIONS = {
     "TLS1.3": ssl.TLSVersion.TLSv1_3,
 }
 
-# Modification time, size and inode of a file, None for a missing file.
-Stamp = tuple[int, int, int] | None
+# Python's default suites without DHE, which Go does not have either.
+DEFAULT_SUITES = "ECDH+AESGCM:ECDH+CHACHA20:ECDH+AES:!aNULL:!eNULL:!aDSS:!SHA1:!AESCCM"
+# Level 1 allows RSA keys from 1024 bits, as Go does. Versions and suites are limited separately.
+SECURITY_LEVEL = "@SECLEVEL=1"
+
+# Times of the last changes, size and inode of a file; None for a missing file.
+Stamp = tuple[int, int, int, int] | None
 Stamps = tuple[Stamp, ...]
 
 
@@ -58,32 +59,49 @@ class BadTls(OSError):
     """The TLS files or settings are invalid."""
 
 
-@dataclass(frozen=True, slots=True)
-class TlsFiles:
-    """The files of a TLS configuration.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Setup:
+    """The settings of a listener, or of outgoing connections.
 
-    `client_cert` and `client_key` are used for outgoing connections, if they differ from the server's.
+    Attributes:
+        cert, key: our own certificate, if any.
+        verifies: whether the other side needs a valid certificate.
+        ca: the trusted authorities; None for those of the system.
+        crl: revocation lists for the other side's certificates.
+        allowed_common_names, allowed_hosts: if there are any, the other side's certificate must have one.
+        protocols: the names for ALPN.
     """
 
-    cert: Path | None
-    key: Path | None
-    trusted_ca: Path | None
-    client_cert: Path | None = None
-    client_key: Path | None = None
+    is_server: bool
+    cert: Source | None = None
+    key: Source | None = field(default=None, repr=False)
+    verifies: bool = True
+    ca: Source | None = None
+    crl: Path | None = None
+    allowed_common_names: Sequence[str] = ()
+    allowed_hosts: Sequence[str] = ()
+    protocols: Sequence[str] = ()
+    min_version: str = ""
+    max_version: str = ""
+    cipher_suites: Sequence[str] = ()
 
     def stamps(self) -> Stamps:
-        """Return values that change when a file is replaced or rewritten."""
-        paths = (self.cert, self.key, self.trusted_ca, self.client_cert, self.client_key)
-        return tuple(file_stamp(path) for path in paths if path is not None)
+        """Return values that change when the certificate, key or CA file is replaced or rewritten."""
+        return file_stamps((self.cert, self.key, self.ca))
+
+
+def file_stamps(sources: Iterable[Source | None]) -> Stamps:
+    """Return the stamps of the sources that are files."""
+    return tuple(file_stamp(Path(one)) for one in sources if isinstance(one, str | Path))
 
 
 def file_stamp(path: Path) -> Stamp:
     """Return a value that changes when the file is replaced or rewritten."""
     try:
         found = path.stat()
-    except OSError:
+    except (OSError, ValueError):
         return None
-    return found.st_mtime_ns, found.st_size, found.st_ino
+    return found.st_mtime_ns, found.st_ctime_ns, found.st_size, found.st_ino
 
 
 def path_or_none(text: str) -> Path | None:
@@ -91,42 +109,28 @@ def path_or_none(text: str) -> Path | None:
     return Path(text) if text else None
 
 
-def configure_protocol(context: ssl.SSLContext, config: Config) -> None:
-    """Set TLS versions and cipher suites from the flags. Raises `BadTls`."""
-    # No session tickets: connections are few and long, and a ticket could be used after its certificate
-    # expired.
+def configure_protocol(context: ssl.SSLContext, setup: Setup) -> None:
+    """Set TLS versions, cipher suites and application protocols. Raises `BadTls`."""
+    # No session tickets: connections are few and long.
     context.options |= ssl.OP_NO_TICKET | ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION
-    context.minimum_version = VERSIONS[config.tls_min_version or "TLS1.2"]
-    context.maximum_version = VERSIONS[config.tls_max_version]
-    _select_suites(context, config.cipher_suites)
+    if setup.is_server:
+        context.num_tickets = 0
+    context.minimum_version = VERSIONS[setup.min_version or "TLS1.2"]
+    context.maximum_version = VERSIONS[setup.max_version]
+    if setup.protocols:
+        context.set_alpn_protocols(list(setup.protocols))
+    _select_suites(context, setup.cipher_suites)
 
 
 def _select_suites(context: ssl.SSLContext, names: Sequence[str]) -> None:
-    if not names:
-        return
     selected = [name for name in names if name not in SUITES_OF_TLS13]
-    if not selected:
+    if names and not selected:
         context.minimum_version = ssl.TLSVersion.TLSv1_3
-        return
     missing = [name for name in selected if name not in OPENSSL_NAMES]
     if missing:
         raise BadTls(f"OpenSSL does not have the cipher suites {', '.join(missing)}")
+    suites = ":".join(OPENSSL_NAMES[name] for name in selected) or DEFAULT_SUITES
     try:
-        context.set_ciphers(":".join(OPENSSL_NAMES[name] for name in selected))
+        context.set_ciphers(f"{SECURITY_LEVEL}:{suites}")
     except ssl.SSLError as error:
         raise BadTls(f"OpenSSL refuses the cipher suites {', '.join(selected)}: {error}") from error
-
-
-def require_client_certificates(context: ssl.SSLContext, trusted_ca: Path | None) -> None:
-    """Require a client certificate of this CA, or by default of one that the system trusts."""
-    context.verify_mode = ssl.CERT_REQUIRED
-    load_trusted_cas(context, trusted_ca, ssl.Purpose.CLIENT_AUTH)
-
-
-def load_trusted_cas(context: ssl.SSLContext, trusted_ca: Path | None, purpose: ssl.Purpose) -> None:
-    """Trust all certificates in the CA file, including intermediate and self-signed ones."""
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    if trusted_ca is not None:
-        context.load_verify_locations(trusted_ca)
-    else:
-        context.load_default_certs(purpose)

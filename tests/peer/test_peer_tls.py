@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import ssl
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
@@ -12,10 +13,11 @@ import pytest
 import uvloop
 
 from etcdpy.config.settings import Config
+from etcdpy.http1.client import HttpClient
 from etcdpy.http1.listening import close_listeners
 from etcdpy.http1.messages import Response
 from etcdpy.http1.server import HttpServer
-from etcdpy.peer.tls import PeerTls
+from etcdpy.peer.tls import PeerTls, Resolver
 from etcdpy.tls.settings import BadTls
 from tests.support.pki import Authority, Identity
 
@@ -101,11 +103,12 @@ async def serving(tls: PeerTls) -> AsyncIterator[int]:
         return Response(200, "in") if await tls.is_address_allowed(request.transport) else None
 
     server = HttpServer(handle, lambda error: None)
-    listener = await asyncio.get_running_loop().create_server(server, "127.0.0.1", 0, ssl=tls.server_context)
+    listener = await asyncio.get_running_loop().create_server(tls.accepting(server, 10), "127.0.0.1", 0)
     try:
         yield listener.sockets[0].getsockname()[1]
     finally:
         await close_listeners([listener])
+        await tls.cancel_handshakes()
         await server.close(0.1)
         await listener.wait_closed()
 
@@ -135,7 +138,7 @@ def test_only_members_can_connect(
             assert not await can_connect(port, authority.trust())
             stranger = other.member()
             assert not await can_connect(port, authority.trust(stranger))
-            assert log.contains("rejected TLS connection between members")
+            assert log.contains("rejected connection on peer endpoint")
             # A client refuses a server of another authority, too.
             assert not await can_connect(port, create_tls(other, stranger))
 
@@ -179,6 +182,46 @@ def test_certificates_need_an_allowed_name(
                 assert not await can_connect(port, strict)
 
     run(main())
+
+
+def test_a_refused_member_is_logged_with_its_address_and_learns_the_reason(run, authority, identity):
+    async def main():
+        strict_log, refused_log = FakeLog(), FakeLog()
+        strict = create_tls(authority, identity, strict_log, peer_cert_allowed_cn=("member",))
+        refused = create_tls(authority, authority.member("stranger"), refused_log)
+        client = HttpClient(refused.client_context)
+        async with serving(strict) as port:
+            with pytest.raises(ssl.SSLError, match="the other side does not accept our certificate"):
+                await client.request("GET", f"https://127.0.0.1:{port}", "/", seconds=DEADLINE_S)
+        await client.close()
+        ((message, fields),) = strict_log.lines
+        assert message == "rejected connection on peer endpoint"
+        assert re.fullmatch(r"127\.0\.0\.1:\d+", fields["remote_addr"])
+        assert "'stranger' is not among the allowed ones (member)" in fields["error"]
+
+    run(main())
+
+
+def test_unfinished_handshakes_are_closed_at_the_end(run, authority, identity):
+    async def main():
+        tls = create_tls(authority, identity)
+        async with serving(tls) as port:
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            assert await can_connect(port, tls)
+        assert await reader.read() == b""
+        writer.close()
+
+    run(main())
+
+
+def test_all_names_of_an_address_are_found(tmp_path, monkeypatch):
+    hosts = tmp_path / "hosts"
+    hosts.write_text("# ours\n10.0.0.1 pod.client pod\nbad line\n10.0.0.2 other\n10.0.0.1\ta.etcd # peer\n")
+    monkeypatch.setattr("etcdpy.http1.name_lookups.HOSTS_FILE", hosts)
+    monkeypatch.setattr("socket.getnameinfo", lambda *arguments: ("pod.client", "0"))
+    monkeypatch.setattr("dns.resolver.resolve_address", lambda address: ["pod.client.", "b.etcd."])
+    assert asyncio.run(Resolver().names("10.0.0.1")) == ["pod.client", "pod", "a.etcd"]
+    assert asyncio.run(Resolver().names("10.0.0.3")) == ["pod.client", "b.etcd"]
 
 
 def test_revoked_certificate_is_refused(

@@ -12,7 +12,8 @@ from etcdpy.commandline.errors import CommandError
 from etcdpy.commandline.parser import parse_flags
 from etcdpy.proxy import grpc_proxy
 from etcdpy.tls.certificates import BadCertificate
-from etcdpy.tls.identity import alternative_names, common_name, read_certificate
+from etcdpy.tls.files import read_certificates
+from etcdpy.tls.identity import alternative_names, common_name
 from tests.rpc.listening import Peer, client_port, on_both_loops, port_member
 from tests.support.pki import Authority
 from tests.tls.handshakes import client_port_tls, handshake, peer_port_tls
@@ -51,7 +52,7 @@ def server(authority):
 def test_the_user_is_the_last_common_name(authority, server, subject, name):
     tls = client_port_tls(server, authority.ca)
     _, connection = handshake(authority.trust(authority.with_subject(*subject)), tls.context())
-    assert tls.check_client(connection) == name
+    assert tls.client_name(connection) == name
 
 
 @each_subject
@@ -91,10 +92,10 @@ def test_the_proxy_finds_the_name_in_a_file_with_text_and_a_chain(authority):
 
 @given(st.data())
 def test_a_damaged_certificate_is_read_or_refused(server, data):
-    certificate = bytearray(read_certificate(server.cert))
+    certificate = bytearray(read_certificates(server.cert)[0].data)
     certificate[data.draw(st.integers(0, len(certificate) - 1))] = data.draw(st.integers(0, 255))
     with contextlib.suppress(BadCertificate):
         assert isinstance(common_name(bytes(certificate)), str)
         assert len(alternative_names(bytes(certificate))) == 2
     with pytest.raises(BadCertificate, match="malformed certificate"):
-        common_name(read_certificate(server.cert)[: data.draw(st.integers(0, len(certificate) - 1))])
+        common_name(read_certificates(server.cert)[0].data[: data.draw(st.integers(0, len(certificate) - 1))])

@@ -5,9 +5,9 @@ import ssl
 
 import pytest
 
-from etcdpy.rpc.port.tls import ClientRejected
 from etcdpy.tls.certificates import BadCertificate
 from etcdpy.tls.identity import RevocationLists
+from etcdpy.tls.openssl import received_chain
 from tests.peer.test_peer_tls import can_connect, serving
 from tests.rpc.listening import Peer, client_port, on_both_loops
 from tests.support.pki import Authority
@@ -54,17 +54,14 @@ class Port:
 
     def connect(self, context, session=None):
         """Return both sides of an accepted connection."""
-        if self._kind == "peer":
-            return handshake(context, self._tls.server_context, session)
-        client, server = handshake(context, self._tls.context(), session)
-        self._tls.check_client(server)
-        return client, server
+        ours = self._tls.server_context if self._kind == "peer" else self._tls.context()
+        return handshake(context, ours, session)
 
     def refusal(self, context, session=None):
         """Return why the client is refused, an empty string if it is accepted."""
         try:
             self.connect(context, session)
-        except (ClientRejected, ssl.SSLError) as error:
+        except ssl.SSLError as error:
             return str(error)
         return ""
 
@@ -167,12 +164,9 @@ def test_a_new_list_counts_while_other_files_cannot_be_reloaded(chain, kind):
     assert "has been revoked" in port.refusal(client)
 
 
-def test_a_python_that_hides_the_chain_refuses(chain):
-    class Connection:
-        context = chain.client()
-
-    with pytest.raises(BadCertificate, match="cannot check for revocation"):
-        RevocationLists(chain.root.revoke(chain.upper)).check(Connection())
+def test_a_python_that_hides_the_chain_refuses():
+    with pytest.raises(BadCertificate, match="Python does not provide its chain"):
+        received_chain(object())
 
 
 @on_both_loops

@@ -194,7 +194,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             return
         self._send()
         try:
-            name = self._listener.tls.check_client(self._tls)
+            name = self._listener.tls.client_name(self._tls)
         except ClientRejected as error:
             self._reject(str(error))
             return

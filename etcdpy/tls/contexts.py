@@ -1,0 +1,285 @@
+"""The TLS contexts of all ports and outgoing connections. They verify like etcd and follow changed files.
+
+`Connection` sees the other side's certificates through OpenSSL's message callback, before OpenSSL verifies
+them. If etcd's rules accept them, the connection moves to a context that trusts only their anchor (see
+`anchors`). Otherwise it moves to one with the whole CA file, where OpenSSL refuses them with the fitting
+alert, or accepts them, which is logged as a warning. Those contexts have no callback, so records cost nothing
+extra. The decision is made when the handshake ends, also for resumed sessions, and never rests on the
+callback.
+"""
+
+from __future__ import annotations
+
+import contextvars
+import ssl
+from typing import TYPE_CHECKING, Any
+
+from etcdpy.tls import openssl
+from etcdpy.tls.alerts import explain
+from etcdpy.tls.anchors import anchor_pem, choose_anchor
+from etcdpy.tls.certificates import BadCertificate
+from etcdpy.tls.files import read_authorities, read_key_pair
+from etcdpy.tls.identity import RevocationLists
+from etcdpy.tls.settings import BadTls, configure_protocol
+from etcdpy.tls.verifier import Verifier
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.tls import der
+    from etcdpy.tls.settings import Setup
+    from etcdpy.tls.verifier import Chain, Verified
+
+# Contexts for anchors: one for each issuing CA and each unusual leaf. A new one takes about a millisecond.
+ANCHORS_MAX = 256
+# Different warnings that are logged, each once.
+WARNINGS_MAX = 256
+_HANDSHAKE_RECORD, _CERTIFICATE_MESSAGE = 22, 11
+
+remote_address: contextvars.ContextVar[str] = contextvars.ContextVar("remote_address", default="")
+"""The address of the connection that is being accepted, which asyncio does not pass to a context."""
+
+
+class Observer:
+    """Receives the events of a context. This one ignores them."""
+
+    def reloaded(self) -> None:
+        """Called when changed files are in use."""
+
+    def reload_failed(self, error: str) -> None:
+        """Called once for each new reason why changed files cannot be used."""
+
+    def tolerated(self, flaw: str) -> None:
+        """Called once for each flaw of a file or certificate that is accepted nevertheless."""
+
+    def failed(self, remote: str, error: str) -> None:
+        """Called when a handshake fails, whichever side has refused."""
+
+
+class ReloadingContext(ssl.SSLContext):
+    """Creates each connection from the current files. Only `wrap_bio` works, which asyncio uses.
+
+    If changed files cannot be used, for example because only one of two was replaced, the previous ones stay
+    in use, and each handshake tries again. The constructor raises `BadTls`.
+
+    Attributes:
+        server_name: if set, servers are verified against this name instead of their host names.
+        delays_refusals: a refusal is raised only at the next step of the handshake. asyncio closes a failed
+            connection without sending the alert that tells the other side why.
+    """
+
+    def __new__(cls, setup: Setup, observer: Observer | None = None) -> ReloadingContext:
+        return super().__new__(cls, _protocol(setup))
+
+    def __init__(self, setup: Setup, observer: Observer | None = None) -> None:
+        self.setup = setup
+        self.observer = observer or Observer()
+        self.server_name = ""
+        self.delays_refusals = False
+        self._warnings: set[str] = set()
+        self._reload_error = ""
+        self._stamps = setup.stamps()
+        try:
+            self._revocations = None if setup.crl is None else RevocationLists(setup.crl)
+        except BadCertificate as error:
+            raise BadTls(str(error)) from error
+        self._current = _Generation(setup, self._revocations, self._warn)
+
+    def wrap_bio(
+        self,
+        incoming: ssl.MemoryBIO,
+        outgoing: ssl.MemoryBIO,
+        server_side: bool = False,
+        server_hostname: str | bytes | None = None,
+        session: ssl.SSLSession | None = None,
+    ) -> ssl.SSLObject:
+        """Return a new connection."""
+        self._reload_if_changed()
+        given = server_hostname.decode() if isinstance(server_hostname, bytes) else server_hostname or ""
+        host = (self.server_name or given).removesuffix(".")
+        generation = self._current
+        connection = generation.first.wrap_bio(incoming, outgoing, server_side, host or None, session)
+        assert isinstance(connection, Connection), connection
+        connection.attach(self, generation, remote_address.get() if server_side else given)
+        return connection
+
+    def get_ciphers(self) -> list[Any]:
+        """Return the enabled cipher suites."""
+        return self._current.first.get_ciphers()
+
+    def _reload_if_changed(self) -> None:
+        stamps = self.setup.stamps()
+        if stamps == self._stamps:
+            return
+        try:
+            self._current = _Generation(self.setup, self._revocations, self._warn)
+        except OSError as error:
+            if str(error) != self._reload_error:
+                self._reload_error = str(error)
+                self.observer.reload_failed(self._reload_error)
+        else:
+            self._stamps, self._reload_error = stamps, ""
+            self.observer.reloaded()
+
+    def _warn(self, flaw: str) -> None:
+        if flaw not in self._warnings and len(self._warnings) < WARNINGS_MAX:
+            self._warnings.add(flaw)
+            self.observer.tolerated(flaw)
+
+
+class _Generation:
+    """OpenSSL's contexts for one version of the files. A context cannot forget what it has trusted.
+
+    Attributes:
+        first: the context in which connections begin.
+        last: the same without the callback.
+        verifier: None if the other side is not verified.
+    """
+
+    def __init__(
+        self, setup: Setup, revocations: RevocationLists | None, warn: Callable[[str], None]
+    ) -> None:
+        self._setup = setup
+        self._pair = None if setup.cert is None else read_key_pair(setup.cert, setup.key or setup.cert, warn)
+        self._anchors: dict[tuple[der.Certificate, bool], ssl.SSLContext] = {}
+        self.verifier: Verifier | None = None
+        self.first = self.last = self._create()
+        if not setup.verifies:
+            return
+        trusted = openssl.system_authorities() if setup.ca is None else read_authorities(setup.ca, warn)
+        self.verifier = Verifier(setup, trusted, revocations, warn)
+        self.first = self._create()
+        for context in (self.first, self.last):
+            openssl.load_authorities(context, trusted)
+        # Private, but present in every Python since 3.8. Without it, OpenSSL's rules apply in addition.
+        self.first._msg_callback = _on_message  # type: ignore[attr-defined]
+
+    def anchored(self, anchor: der.Certificate, *, is_trusted: bool) -> ssl.SSLContext:
+        """Return a context that trusts only this certificate, or rejects it. Raises `OSError`."""
+        assert self.verifier is not None, "only verified chains have an anchor"
+        context = self._anchors.get((anchor, is_trusted))
+        if context is None:
+            context = self._create()
+            openssl.load_anchor(context, anchor_pem(anchor, self.verifier.usage, is_trusted=is_trusted))
+            if len(self._anchors) >= ANCHORS_MAX:
+                del self._anchors[next(iter(self._anchors))]
+            self._anchors[anchor, is_trusted] = context
+        return context
+
+    def _create(self) -> ssl.SSLContext:
+        setup = self._setup
+        context = ssl.SSLContext(_protocol(setup))
+        context.sslobject_class = Connection
+        configure_protocol(context, setup)
+        context.check_hostname = False  # the verifier compares names
+        context.verify_mode = ssl.CERT_REQUIRED if setup.verifies else ssl.CERT_NONE
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        if self._pair is not None:
+            try:
+                openssl.load_key_pair(context, self._pair)
+            except ssl.SSLError as error:
+                name = (
+                    "the certificate data"
+                    if isinstance(setup.cert, bytes)
+                    else f"certificate file {setup.cert}"
+                )
+                remedy = "use RSA of 2048 bits or P-256, signed with SHA-256"
+                raise BadTls(f"OpenSSL refuses {name} or its key ({explain(error)}); {remedy}") from error
+        return context
+
+
+class Connection(ssl.SSLObject):
+    """A TLS connection whose handshake verifies the other side. Refusals are `ssl.SSLError`."""
+
+    def attach(self, owner: ReloadingContext, generation: _Generation, remote: str) -> None:
+        """Initialize the connection; `SSLObject` has no constructor that could."""
+        self._owner = owner
+        self._generation = generation
+        self._remote = remote
+        self._chain: Chain = ()
+        self._verified: Verified | None = None
+        self._chain_refusal = self._identity_refusal = ""
+        self._failure: ssl.SSLError | None = None
+        self.is_address_checked = False
+
+    def do_handshake(self) -> None:
+        """Continue the handshake."""
+        if self._failure is None:
+            try:
+                super().do_handshake()
+                self._finish()
+                return
+            except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+                raise
+            except BadCertificate as error:
+                self._fail(ssl.SSLCertVerificationError(1, f"tls: {error}"))
+            except ssl.SSLCertVerificationError as error:
+                reason = self._identity_refusal or self._chain_refusal or error.verify_message
+                self._fail(ssl.SSLCertVerificationError(1, f"tls: {reason}"))
+                if self._owner.delays_refusals:
+                    raise ssl.SSLWantReadError from None
+            except ssl.SSLError as error:
+                self._fail(ssl.SSLError(1, f"tls: {explain(error)}"))
+                if self._owner.delays_refusals and error.reason == "PEER_DID_NOT_RETURN_A_CERTIFICATE":
+                    raise ssl.SSLWantReadError from None
+        assert self._failure is not None
+        raise type(self._failure)(*self._failure.args)
+
+    def _fail(self, error: ssl.SSLError) -> None:
+        self._failure = error
+        self._owner.observer.failed(self._remote, str(error))
+
+    def receive_chain(self, chain: Chain) -> None:
+        """Verify the certificates, and move to the context in which OpenSSL comes to the same result."""
+        generation = self._generation
+        assert generation.verifier is not None, "only contexts that verify have the callback"
+        try:
+            verified = generation.verifier.verify(chain)
+        except BadCertificate as error:
+            self._chain_refusal = str(error)
+            return
+        if verified.flaw:
+            return
+        try:
+            generation.verifier.check_identity(verified, self.server_hostname or "")
+        except BadCertificate as error:
+            self._identity_refusal = str(error)
+        else:
+            self._chain, self._verified = chain, verified
+        anchor = choose_anchor(verified.path, generation.verifier.usage)
+        try:
+            self.context = generation.anchored(anchor, is_trusted=not self._identity_refusal)
+        except OSError:
+            pass  # out of file descriptors, perhaps; OpenSSL's rules apply in addition
+
+    def _finish(self) -> None:
+        """Raise `BadCertificate` unless the certificate whose key the other side has proven is accepted."""
+        generation, verifier = self._generation, self._generation.verifier
+        if verifier is None:
+            return
+        has_whole_ca_file = self.context is generation.first
+        if has_whole_ca_file:
+            self.context = generation.last
+        if self._verified is not None and self._chain[0] == self.getpeercert(binary_form=True):
+            return
+        chain = openssl.received_chain(self)
+        try:
+            verified = verifier.verify(chain)
+        except BadCertificate as error:
+            if self.session_reused or not has_whole_ca_file:
+                raise
+            verified = verifier.tolerate(chain, openssl.verified_chain(self), str(error))
+        verifier.check_identity(verified, self.server_hostname or "")
+
+
+def _on_message(
+    connection: Connection, direction: str, version: int, record: int, kind: int, data: bytes
+) -> None:
+    if kind == _CERTIFICATE_MESSAGE and record == _HANDSHAKE_RECORD and direction == "read":
+        chain = openssl.decode_certificate_message(data, is_tls13=version == ssl.TLSVersion.TLSv1_3)
+        if chain:
+            connection.receive_chain(chain)
+
+
+def _protocol(setup: Setup) -> int:
+    return ssl.PROTOCOL_TLS_SERVER if setup.is_server else ssl.PROTOCOL_TLS_CLIENT

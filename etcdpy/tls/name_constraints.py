@@ -1,0 +1,93 @@
+"""Checks the alternative names of certificates against the name constraints of the CAs above them.
+
+The rules are Go's reading of RFC 5280, section 4.2.1.10: host names, addresses, e-mail addresses and URIs
+count, the common name does not. Malformed constraints and names raise `ValueError`.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from etcdpy.tls import der
+from etcdpy.tls.certificates import BadCertificate
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+NAME_CONSTRAINTS_OID = b"\x55\x1d\x1e"
+KINDS = (der.DNS_NAME, der.IP_ADDRESS, der.EMAIL_ADDRESS, der.URI)
+_PERMITTED, _EXCLUDED = 0xA0, 0xA1
+_DOMAIN = re.compile(rb"[!-\-/-~]+(\.[!-\-/-~]+)*")
+
+
+def check_name_constraints(path: Sequence[der.Certificate]) -> None:
+    """Raise `BadCertificate` if a certificate has a name that a later one of the path may not sign."""
+    for position, authority in enumerate(path):
+        permitted, excluded = read_constraints(authority)
+        for certificate in path[:position] if permitted or excluded else ():
+            for kind, name in certificate.alternative_names:
+                if kind in KINDS and not _is_allowed(kind, name, permitted, excluded):
+                    shown = str(ipaddress.ip_address(name)) if kind == der.IP_ADDRESS else name.decode()
+                    raise BadCertificate(
+                        f"the name constraints of the CA {authority} forbid {shown!r} in {certificate}"
+                    )
+
+
+def read_constraints(authority: der.Certificate) -> tuple[list[der.Element], list[der.Element]]:
+    """Return the permitted and the excluded names of a CA."""
+    value = authority.extension(NAME_CONSTRAINTS_OID)
+    if value is None:
+        return [], []
+    lists = dict(der.decode_sequence(value))
+    permitted, excluded = (
+        [name for _, one in der.decode_elements(lists.get(tag, b"")) for name in der.decode_elements(one)[:1]]
+        for tag in (_PERMITTED, _EXCLUDED)
+    )
+    if not permitted and not excluded:
+        raise ValueError("the name constraints are empty")
+    for kind, name in permitted + excluded:
+        if kind == der.IP_ADDRESS and len(name) not in (8, 32):
+            raise ValueError("an address range in the name constraints is malformed")
+        if kind in KINDS and kind != der.IP_ADDRESS and name:
+            _domain(name.removeprefix(b"."))
+    return permitted, excluded
+
+
+def _is_allowed(kind: int, name: bytes, permitted: list[der.Element], excluded: list[der.Element]) -> bool:
+    inside = [_is_within(kind, name, one) for tag, one in permitted if tag == kind]
+    if inside and not any(inside):
+        return False
+    for constraint in (one for tag, one in excluded if tag == kind):
+        # A wildcard also stands for the excluded name.
+        is_covered = kind == der.DNS_NAME and name.lower() == b"*." + constraint.lower().partition(b".")[2]
+        if is_covered or _is_within(kind, name, constraint):
+            return False
+    return True
+
+
+def _is_within(kind: int, name: bytes, constraint: bytes) -> bool:
+    if kind == der.IP_ADDRESS:
+        network, mask = int.from_bytes(constraint[: len(name)]), int.from_bytes(constraint[len(name) :])
+        return len(constraint) == 2 * len(name) and int.from_bytes(name) & mask == network & mask
+    if kind == der.EMAIL_ADDRESS:
+        user, _, name = name.rpartition(b"@")
+        if not user or b'"' in user or b"\\" in user:
+            raise ValueError("an e-mail address is malformed or quoted")
+        if b"@" in constraint:
+            wanted_user, _, wanted = constraint.rpartition(b"@")
+            return (user, _domain(name)) == (wanted_user, wanted.lower())
+    elif kind == der.URI:
+        name = urlsplit(name).hostname or b""
+        if re.fullmatch(rb"[\d.]*|.*[:%].*", name):
+            raise ValueError("a URI has no host name")
+    domain, suffix = _domain(name), constraint.lower()
+    return not suffix or domain == suffix or domain.endswith(b"." + suffix.removeprefix(b"."))
+
+
+def _domain(name: bytes) -> bytes:
+    if not _DOMAIN.fullmatch(name):
+        raise ValueError(f"{name!r} is not a domain name")
+    return name.lower()

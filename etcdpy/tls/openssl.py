@@ -1,0 +1,107 @@
+"""Creates OpenSSL's contexts from certificates in memory, and reads the chains of its connections."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import ssl
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from etcdpy.tls import der
+from etcdpy.tls.certificates import BadCertificate
+from etcdpy.tls.files import certificates_pem, read_certificates
+from etcdpy.tls.settings import BadTls
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from etcdpy.tls.files import KeyPair
+
+
+def load_key_pair(context: ssl.SSLContext, pair: KeyPair) -> None:
+    """Give a context its own certificate. Raises `OSError`."""
+    with _as_file(certificates_pem(pair.certificates) + pair.key_pem) as path:
+        context.load_cert_chain(path)
+
+
+def load_authorities(context: ssl.SSLContext, trusted: Iterable[der.Certificate]) -> None:
+    """Let a context trust these certificates. One that OpenSSL cannot parse is left out."""
+    for certificate in trusted:
+        with contextlib.suppress(ssl.SSLError):
+            context.load_verify_locations(cadata=certificate.data)
+
+
+def load_anchor(context: ssl.SSLContext, pem: bytes) -> None:
+    """Load a certificate with marks of trust, which OpenSSL reads only from files. Raises `OSError`."""
+    with _as_file(pem) as path:
+        context.load_verify_locations(path)
+
+
+@contextlib.contextmanager
+def _as_file(data: bytes) -> Iterator[str]:
+    """Yield the path of a private file with the data. On Linux it exists only in memory."""
+    if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
+        with open(os.memfd_create("tls"), "wb") as file:
+            file.write(data)
+            file.flush()
+            yield f"/proc/self/fd/{file.fileno()}"
+    else:
+        with tempfile.TemporaryDirectory(prefix="etcdpy-") as directory:
+            path = Path(directory, "tls.pem")
+            path.write_bytes(data)
+            yield str(path)
+
+
+def system_authorities() -> tuple[der.Certificate, ...]:
+    """Return the CAs that the system trusts. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace its paths."""
+    defaults = ssl.get_default_verify_paths()
+    paths = [Path(defaults.cafile)] if defaults.cafile else []
+    for directory in os.environ.get(defaults.openssl_capath_env, defaults.openssl_capath).split(os.pathsep):
+        with contextlib.suppress(OSError):
+            paths += sorted(Path(directory).iterdir()) if directory else []
+    found: list[der.Certificate] = []
+    for path in dict.fromkeys(Path(os.path.realpath(one)) for one in paths if os.path.isfile(one)):
+        with contextlib.suppress(BadTls):
+            found += read_certificates(path)
+    if hasattr(ssl, "enum_certificates"):  # Windows keeps them in a store
+        for data in ssl.create_default_context().get_ca_certs(binary_form=True):
+            with contextlib.suppress(ValueError):
+                found.append(der.decode_certificate(data))
+    return tuple(dict.fromkeys(found))
+
+
+def received_chain(connection: ssl.SSLObject) -> tuple[bytes, ...]:
+    """Return the certificates that the other side has sent, its own first. Raises `BadCertificate`."""
+    return _chain(connection, "get_unverified_chain")
+
+
+def verified_chain(connection: ssl.SSLObject) -> tuple[bytes, ...]:
+    """Return the path that OpenSSL has verified. Raises `BadCertificate`, also for a resumed session."""
+    return _chain(connection, "get_verified_chain")
+
+
+def _chain(connection: ssl.SSLObject, method: str) -> tuple[bytes, ...]:
+    # The methods are public since Python 3.13. The object behind the connection has had them since 3.10.
+    private: Any = getattr(connection, "_sslobj", None)
+    if hasattr(connection, method):
+        chain: list[bytes] = getattr(connection, method)()
+    elif hasattr(private, method):
+        chain = [ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in getattr(private, method)() or ()]
+    else:
+        chain = []
+    if not chain:
+        raise BadCertificate("cannot verify the certificate: Python does not provide its chain")
+    return tuple(chain)
+
+
+def decode_certificate_message(message: bytes, *, is_tls13: bool) -> tuple[bytes, ...]:
+    """Return the certificates in a handshake message (RFC 8446, 4.4.2). OpenSSL refuses a malformed one."""
+    position = 4 + (1 + int.from_bytes(message[4:5]) if is_tls13 else 0) + 3
+    certificates = []
+    while position < len(message):
+        end = position + 3 + int.from_bytes(message[position : position + 3])
+        certificates.append(message[position + 3 : end])
+        position = end + 2 + int.from_bytes(message[end : end + 2]) if is_tls13 else end
+    return tuple(certificates)

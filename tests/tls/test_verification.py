@@ -1,0 +1,183 @@
+"""Both ports and outgoing connections accept the certificates that etcd accepts, and say why they refuse."""
+
+import ssl
+from dataclasses import replace
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from etcdpy.tls.certificates import BadCertificate
+from etcdpy.tls.contexts import Observer, ReloadingContext
+from etcdpy.tls.files import read_authorities, read_certificates
+from etcdpy.tls.settings import Setup
+from etcdpy.tls.verifier import Verifier
+from tests.support.groups import examples, sized
+from tests.tls import table
+from tests.tls.handshakes import handshake, presenting
+from tests.tls.table import ACCEPTED, REFUSED, TOLERATED
+
+PLAIN = "cfssl: ECDSA"
+VERSIONS = [ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.TLSv1_2]
+
+
+class Recorder(Observer):
+    def __init__(self):
+        self.flaws, self.failures = [], []
+
+    def tolerated(self, flaw):
+        self.flaws.append(flaw)
+
+    def failed(self, remote, error):
+        self.failures.append(error)
+
+
+def verifying(ca, *, is_server, **more):
+    own = table.cases()[PLAIN]
+    return ReloadingContext(Setup(is_server=is_server, cert=own.cert, key=own.key, ca=ca, **more), Recorder())
+
+
+def outcome(ours, other, host="127.0.0.1"):
+    """Return the verdict of our side, and its refusal or warning."""
+    try:
+        handshake(*((other, ours) if ours.setup.is_server else (ours, other)), host=host)
+    except ssl.SSLError:
+        return REFUSED, ours.observer.failures[-1]
+    return (TOLERATED, ours.observer.flaws[-1]) if ours.observer.flaws else (ACCEPTED, "")
+
+
+@pytest.mark.sized
+@pytest.mark.parametrize("is_server", [True, False], ids=["incoming", "outgoing"])
+def test_the_verdicts_are_those_of_etcd(is_server):
+    wrong = {}
+    for number, (name, case) in enumerate(table.cases().items()):
+        ours = verifying(case.ca, is_server=is_server)
+        other = presenting(case, is_server=not is_server)
+        for version in (VERSIONS * 2)[(number + is_server) % 2 :][: sized(1, 2)]:
+            other.maximum_version = version
+            verdict, text = outcome(ours, other)
+            if verdict != case.verdict or case.reason not in text:
+                wrong[name, version.name] = (verdict, text)
+    assert not wrong
+
+
+@pytest.mark.sized
+def test_each_accepted_certificate_can_be_our_own():
+    trusting = presenting(table.cases()[PLAIN], is_server=False)
+    for case in list(table.cases().values())[:: sized(4, 1)]:
+        if case.verdict == ACCEPTED:
+            ours = ReloadingContext(Setup(is_server=True, cert=case.cert, key=case.key, verifies=False))
+            client, _ = handshake(trusting, ours)
+            assert client.getpeercert(binary_form=True) == read_certificates(case.cert)[0].data
+
+
+def test_an_unusual_certificate_that_was_accepted_signs_nothing():
+    root = table.ca()
+    unusual = table.Cert(root.subject, root, has_key_ids=False, usage=None)
+    ours = verifying(root.pem, is_server=True)
+    own = presenting(table.Case(unusual.pem, unusual.key_pem(), b""), is_server=False)
+    assert outcome(ours, own) == (ACCEPTED, "")
+    for sent in ([], [unusual]):
+        below = presenting(table.case(by=unusual, sent=sent), is_server=False)
+        assert outcome(ours, below)[0] == REFUSED
+
+
+@pytest.mark.parametrize("is_server", [True, False], ids=["incoming", "outgoing"])
+def test_a_certificate_for_the_other_side_is_refused(is_server):
+    case = table.case(uses=table.BOTH[:1] if is_server else table.BOTH[1:], usage=None)
+    verdict, text = outcome(
+        verifying(case.ca, is_server=is_server), presenting(case, is_server=not is_server)
+    )
+    assert verdict == REFUSED
+    assert text.endswith("clientAuth" if is_server else "serverAuth")
+
+
+@pytest.mark.parametrize(
+    ("names", "host", "verdict"),
+    [
+        (["*.etcd"], "a.etcd", ACCEPTED),
+        (["a.etcd.test"], "A.etcd.test.", ACCEPTED),
+        (["*.etcd"], "a.b.etcd", REFUSED),
+        (["*"], "etcd", REFUSED),
+        (["b.etcd"], "member", REFUSED),
+        (["b.etcd"], "127.0.0.1", REFUSED),
+        ([], "member", TOLERATED),
+        ([], "other", REFUSED),
+    ],
+)
+def test_a_server_needs_the_name_that_was_dialed(names, host, verdict):
+    case = table.case(names=tuple(map(table.x509.DNSName, names)) or None)
+    assert outcome(verifying(case.ca, is_server=False), presenting(case, is_server=True), host)[0] == verdict
+
+
+def test_an_address_as_common_name_is_refused():
+    case = table.case(subject=table.name("127.0.0.1"), names=None)
+    assert outcome(verifying(case.ca, is_server=False), presenting(case, is_server=True))[0] == REFUSED
+
+
+@pytest.mark.parametrize("name", [PLAIN, "cfssl: any usage", "negative serial"])
+def test_a_session_is_not_resumed_after_its_certificate_has_expired(name, monkeypatch):
+    case = table.cases()[name]
+    ours, client = verifying(case.ca, is_server=True), presenting(case, is_server=False)
+    client.maximum_version = ssl.TLSVersion.TLSv1_2
+    first = handshake(client, ours)
+    second = handshake(client, ours, first[0].session)
+    assert second[1].session_reused
+    monkeypatch.setattr(
+        "etcdpy.tls.verifier.now", lambda: read_certificates(case.cert)[0].not_after.replace(2104)
+    )
+    with pytest.raises(ssl.SSLError, match="tls: "):
+        handshake(client, ours, first[0].session)
+
+
+def test_without_the_callback_nothing_more_is_accepted(monkeypatch):
+    monkeypatch.setattr("etcdpy.tls.contexts._on_message", lambda *arguments: None)
+    for name in (PLAIN, "negative serial", "wildcard over an excluded name", "unknown CA"):
+        case = table.cases()[name]
+        assert (
+            outcome(verifying(case.ca, is_server=True), presenting(case, is_server=False))[0] == case.verdict
+        )
+    strict = verifying(table.cases()[PLAIN].ca, is_server=True, allowed_common_names=["other"])
+    assert outcome(strict, presenting(table.cases()[PLAIN], is_server=False))[0] == REFUSED
+
+
+def test_the_key_of_the_server_still_decrypts_after_the_chain_has_arrived():
+    own, case = table.cases()["kubeadm"], table.cases()[PLAIN]
+    suites = ["TLS_RSA_WITH_AES_128_GCM_SHA256"]
+    setup = Setup(
+        is_server=True, cert=own.cert, key=own.key, ca=case.ca, cipher_suites=suites, max_version="TLS1.2"
+    )
+    client = presenting(case, is_server=False)
+    client.set_ciphers("AES128-GCM-SHA256")
+    assert handshake(client, ReloadingContext(setup))[1].cipher()[0] == "AES128-GCM-SHA256"
+
+
+def test_records_pass_no_callback():
+    for name in (PLAIN, "negative serial"):
+        case = table.cases()[name]
+        _, server = handshake(presenting(case, is_server=False), verifying(case.ca, is_server=True))
+        assert server.context._msg_callback is None
+
+
+def test_a_web_of_authorities_takes_a_bounded_number_of_checks(monkeypatch):
+    shared, checks = table.ca(), []
+    sent = [replace(shared, serial=serial) for serial in range(1, 16)]
+    case = table.case(by=shared, sent=sent, trusted=[table.ca()])
+    monkeypatch.setattr("etcdpy.tls.chains.check_signature", lambda *pair: checks.append(pair))
+    verifier = Verifier(Setup(is_server=True), read_authorities(case.ca), None, print)
+    with pytest.raises(BadCertificate):
+        verifier.verify(tuple(one.data for one in read_certificates(case.cert)))
+    assert len(checks) == 32
+
+
+@settings(max_examples=examples(200))
+@given(st.data())
+def test_a_changed_chain_is_refused(data):
+    case = table.cases()["host outside name constraints"], table.cases()["cert-manager: issuing CA"]
+    case = data.draw(st.sampled_from(case))
+    chain = [bytearray(one.data) for one in read_certificates(case.cert)]
+    changed = data.draw(st.sampled_from(chain))
+    changed[data.draw(st.integers(0, len(changed) - 1))] ^= data.draw(st.integers(1, 255))
+    verifier = Verifier(Setup(is_server=True), read_authorities(case.ca), None, print)
+    with pytest.raises(BadCertificate):
+        verifier.verify(tuple(map(bytes, chain)))
