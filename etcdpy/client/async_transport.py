@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import time
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 import grpc.aio
 
 from etcdpy.client import forks
 from etcdpy.client.errors import Closed
+from etcdpy.client.routes import RETIRE_S, Routes
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine
+    from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
     from contextlib import AbstractContextManager
 
     from google.protobuf.message import Message
@@ -35,7 +38,14 @@ SHIELDED_WAIT_S: Final = 2.0
 class AsyncStream(Generic[Request, Response]):
     """An asyncio call with a stream of requests and a stream of responses."""
 
-    def __init__(self, method: Any, metadata: Metadata, timeout: float | None) -> None:
+    def __init__(
+        self,
+        method: Any,
+        metadata: Metadata,
+        timeout: float | None,
+        examine: Callable[[Any], Awaitable[Exception]],
+    ) -> None:
+        self._examine = examine
         self._outgoing: asyncio.Queue[Request | None] = asyncio.Queue()
         self._is_cancelled = False
         self._call = method(self._requests(), metadata=metadata, timeout=timeout)
@@ -60,7 +70,7 @@ class AsyncStream(Generic[Request, Response]):
                 raise
         except grpc.aio.AioRpcError as error:
             if error.details() != _STREAM_ENDED_TEXT:
-                raise
+                raise await self._examine(error) from None
             # The server's own status is lost. As UNAVAILABLE, calls that may be repeated are.
             raise grpc.aio.AioRpcError(
                 grpc.StatusCode.UNAVAILABLE,
@@ -102,6 +112,9 @@ class AsyncTransport:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
+        self._routes = Routes(settings)
+        self._retired: list[grpc.aio.Channel] = []
+        """Channels that get no new calls. Their streams go on."""
         self._channels: dict[Endpoint, grpc.aio.Channel] = {}
         self._methods: dict[tuple[Endpoint, Any], Any] = {}
         self._is_closed = False
@@ -111,7 +124,8 @@ class AsyncTransport:
 
     def after_fork(self) -> None:
         """Leave the parent's channels and tasks alone."""
-        forks.abandon(*self._channels.values(), *self._tasks, *self._shielded)
+        forks.abandon(*self._channels.values(), *self._retired, self._routes, *self._tasks, *self._shielded)
+        self._routes, self._retired = Routes(self._settings), []
         self._channels, self._methods, self._tasks, self._shielded = {}, {}, set(), set()
 
     async def send(
@@ -133,6 +147,10 @@ class AsyncTransport:
                 raise
             empty = grpc.aio.Metadata()
             raise grpc.aio.AioRpcError(grpc.StatusCode.CANCELLED, empty, empty, "Channel closed!") from None
+        except grpc.RpcError as error:
+            if not await self._has_found_tunnel(endpoint, error):
+                raise self._routes.explain(endpoint, error) from None
+        return await self.send(endpoint, rpc, request, timeout, metadata)  # the request was not sent
 
     async def receive(
         self,
@@ -150,6 +168,8 @@ class AsyncTransport:
             async for response in call:
                 yield response
                 forks.check_owner(pid)
+        except grpc.RpcError as error:
+            raise await self._examine(endpoint, error) from None
         finally:
             forks.cancel_call(call, pid)
 
@@ -160,7 +180,8 @@ class AsyncTransport:
         metadata: Metadata,
         timeout: float | None = None,
     ) -> AsyncStream[Request, Response]:
-        return AsyncStream(await self._method(endpoint, rpc, "stream_stream"), metadata, timeout)
+        method = await self._method(endpoint, rpc, "stream_stream")
+        return AsyncStream(method, metadata, timeout, partial(self._examine, endpoint))
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -214,13 +235,39 @@ class AsyncTransport:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        channels, self._channels = self._channels, {}
+        channels = [*self._channels.values(), *self._retired]
+        self._channels, self._retired = {}, []
         self._methods.clear()
-        for channel in channels.values():
+        for channel in channels:
+            await channel.close()
+        self._routes.close()
+
+    async def _has_found_tunnel(self, endpoint: Endpoint, error: grpc.RpcError) -> bool:
+        routes = self._routes
+        return routes.note_failure(endpoint, error) and await asyncio.to_thread(routes.open_tunnel, endpoint)
+
+    async def _examine(self, endpoint: Endpoint, error: grpc.RpcError) -> Exception:
+        """Prepare the next attempt after a stream has failed, and return the error to raise."""
+        await self._has_found_tunnel(endpoint, error)
+        return cast("Exception", self._routes.explain(endpoint, error))
+
+    def _retire_outdated(self) -> None:
+        for endpoint in self._routes.take_outdated() & self._channels.keys():
+            self._retired.append(self._channels.pop(endpoint))
+            self._methods = {key: one for key, one in self._methods.items() if key[0] != endpoint}
+            self.run_in_background(self._close_if_failing(self._retired[-1]), "retire")
+
+    async def _close_if_failing(self, channel: grpc.aio.Channel) -> None:
+        """Keep a retired channel from dialing again and again."""
+        await self.sleep(RETIRE_S)
+        if channel.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
+            self._retired.remove(channel)
             await channel.close()
 
     async def _method(self, endpoint: Endpoint, rpc: Any, shape: str) -> Any:
         forks.reset_if_forked()
+        if time.monotonic() >= self._routes.check_at:
+            self._retire_outdated()
         method = self._methods.get((endpoint, rpc))
         if method is None:
             make = getattr(await self._channel(endpoint), shape)
@@ -238,14 +285,14 @@ class AsyncTransport:
             return channel
         forks.before_channel(is_async=True)
         # This reads files and, with `verify=False`, connects to the server, so it must not run on the loop.
-        options, credentials = await asyncio.to_thread(self._settings.connection, endpoint)
+        target, options, credentials = await asyncio.to_thread(self._routes.find, endpoint)
         if self._is_closed:
             raise ValueError("closed")
         channel = self._channels.get(endpoint)
         if channel is None:
             if credentials is None:
-                channel = grpc.aio.insecure_channel(endpoint.target, options)
+                channel = grpc.aio.insecure_channel(target, options)
             else:
-                channel = grpc.aio.secure_channel(endpoint.target, credentials, options)
+                channel = grpc.aio.secure_channel(target, credentials, options)
             self._channels[endpoint] = channel
         return channel

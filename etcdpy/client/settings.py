@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import re
 import ssl
-from dataclasses import dataclass, field
-from pathlib import Path
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
@@ -17,6 +16,7 @@ from etcdpy.text_input import split_list, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
+    from pathlib import Path
 
     Option = tuple[str, int | str]
 
@@ -37,8 +37,10 @@ class BadEndpoint(ValueError):
 class Tls:
     """TLS settings. Each of `ca`, `cert` and `key` is PEM bytes or the path of a file.
 
+    Files that are renewed are read again, within a second, for the next calls.
+
     Attributes:
-        ca: certificates of trusted authorities; None for those of the gRPC library.
+        ca: certificates of trusted authorities; None for those of the gRPC library and the system.
         cert, key: the client's certificate, for servers that require one.
         server_name: the name to expect in the server's certificate, if it is not the host of the endpoint.
         verify: False accepts any certificate. For tests and first experiments only: the certificate is
@@ -58,11 +60,18 @@ class Tls:
     def credentials(self, ca: bytes | None = None) -> grpc.ChannelCredentials:
         """Return credentials for one channel; `ca` replaces the configured one.
 
-        Raises OSError if a file cannot be read.
+        Raises OSError with the cause and the remedy if a file cannot be used.
         """
-        return grpc.ssl_channel_credentials(
-            ca or _read_pem(self.ca), _read_pem(self.key), _read_pem(self.cert)
-        )
+        loaded = self.load()
+        return grpc.ssl_channel_credentials(ca or loaded.ca, loaded.key, loaded.cert)
+
+    def load(self) -> Tls:
+        """Return these settings with plain PEM bytes in place of files. Raises like `credentials`."""
+        from etcdpy.tls.files import read_as_pem  # `cryptography` is slow to import
+
+        given = (self.ca if self.verify else None, self.cert, self.key)
+        ca, cert, key = read_as_pem(*(None if one == b"" else one for one in given))
+        return replace(self, ca=ca, cert=cert, key=key)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -229,23 +238,15 @@ def _split_scheme(text: str) -> tuple[str, str]:
 
 def _certificate_name(certificate: str) -> str:
     """Return a host name or address for which this certificate is valid."""
-    # Imported here because `cryptography` is slow to import and `verify=False` is rare.
-    from cryptography import x509
+    from etcdpy.tls.certificates import BadCertificate
+    from etcdpy.tls.identity import alternative_names, common_name
 
-    shown = x509.load_pem_x509_certificate(certificate.encode())
+    shown = ssl.PEM_cert_to_DER_cert(certificate)
     try:
-        names = shown.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except x509.ExtensionNotFound:
-        common = shown.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
-        return str(common[0].value) if common else ""
-    dns = names.get_values_for_type(x509.DNSName)
-    return dns[0] if dns else next((str(one) for one in names.get_values_for_type(x509.IPAddress)), "")
-
-
-def _read_pem(source: bytes | str | Path | None) -> bytes | None:
-    if source is None or isinstance(source, bytes):
-        return source
-    return Path(source).read_bytes()
+        hosts, addresses = alternative_names(shown)
+        return next(iter(hosts + addresses), "") or common_name(shown)
+    except BadCertificate:
+        return ""
 
 
 def _milliseconds(seconds: float) -> int:

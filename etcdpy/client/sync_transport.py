@@ -10,11 +10,13 @@ import os
 import queue
 import threading
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 import grpc
 
 from etcdpy.client import forks
+from etcdpy.client.routes import RETIRE_S, Routes
 from etcdpy.client.sync_async import run_sync
 
 if TYPE_CHECKING:
@@ -38,7 +40,10 @@ CALLBACK_WAIT_S: Final = 0.1
 class SyncStream(Generic[Request, Response]):
     """A blocking call with a stream of requests and a stream of responses."""
 
-    def __init__(self, method: Any, metadata: Metadata, timeout: float | None) -> None:
+    def __init__(
+        self, method: Any, metadata: Metadata, timeout: float | None, examine: Callable[[Any], Exception]
+    ) -> None:
+        self._examine = examine
         self._outgoing: queue.SimpleQueue[Request | None] = queue.SimpleQueue()
         self._call = method(iter(self._outgoing.get, None), metadata=metadata, timeout=timeout)
         forks.running_calls.add(self)
@@ -47,8 +52,11 @@ class SyncStream(Generic[Request, Response]):
         self._outgoing.put(request)
 
     async def responses(self) -> AsyncIterator[Response]:
-        for response in self._call:
-            yield response
+        try:
+            for response in self._call:
+                yield response
+        except grpc.RpcError as error:
+            raise self._examine(error) from None
 
     def cancel(self) -> None:
         self._call.cancel()
@@ -77,6 +85,9 @@ class SyncTransport:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
+        self._routes = Routes(settings)
+        self._retired: list[grpc.Channel] = []
+        """Channels that get no new calls. Their streams go on."""
         self._channels: dict[Endpoint, grpc.Channel] = {}
         self._methods: dict[tuple[Endpoint, Any], Any] = {}
         self._closing = threading.Event()
@@ -87,7 +98,8 @@ class SyncTransport:
 
     def after_fork(self) -> None:
         """Leave the parent's channels alone. The next call opens a new one."""
-        forks.abandon(*self._channels.values())
+        forks.abandon(*self._channels.values(), *self._retired, self._routes)
+        self._routes, self._retired = Routes(self._settings), []
         self._channels, self._methods, self._callbacks = {}, {}, {}
         if not self._closing.is_set():
             self._closing = threading.Event()
@@ -101,7 +113,12 @@ class SyncTransport:
         metadata: Metadata,
     ) -> Response:
         method = self._method(endpoint, rpc, "unary_unary")
-        return cast("Response", method(request, timeout=timeout, metadata=metadata))
+        try:
+            return cast("Response", method(request, timeout=timeout, metadata=metadata))
+        except grpc.RpcError as error:
+            if not self._has_found_tunnel(endpoint, error):
+                raise self._routes.explain(endpoint, error) from None
+        return await self.send(endpoint, rpc, request, timeout, metadata)  # the request was not sent
 
     async def receive(
         self,
@@ -118,6 +135,8 @@ class SyncTransport:
             for response in call:
                 yield response
                 forks.check_owner(pid)
+        except grpc.RpcError as error:
+            raise self._examine(endpoint, error) from None
         finally:
             forks.cancel_call(call, pid)
 
@@ -128,7 +147,8 @@ class SyncTransport:
         metadata: Metadata,
         timeout: float | None = None,
     ) -> SyncStream[Request, Response]:
-        return SyncStream(self._method(endpoint, rpc, "stream_stream"), metadata, timeout)
+        method = self._method(endpoint, rpc, "stream_stream")
+        return SyncStream(method, metadata, timeout, partial(self._examine, endpoint))
 
     async def sleep(self, seconds: float) -> None:
         self._closing.wait(seconds)
@@ -175,22 +195,51 @@ class SyncTransport:
         run_sync(self.finish_callbacks())
         self._closing.set()
         with self._lock:
-            channels, self._channels = self._channels, {}
+            channels = [*self._channels.values(), *self._retired]
+            self._channels, self._retired = {}, []
             self._methods.clear()
-        for channel in channels.values():
+        for channel in channels:
             channel.close()
+        self._routes.close()
+
+    def _has_found_tunnel(self, endpoint: Endpoint, error: grpc.RpcError) -> bool:
+        return self._routes.note_failure(endpoint, error) and self._routes.open_tunnel(endpoint)
+
+    def _examine(self, endpoint: Endpoint, error: grpc.RpcError) -> Exception:
+        """Prepare the next attempt after a stream has failed, and return the error to raise."""
+        self._has_found_tunnel(endpoint, error)
+        return cast("Exception", self._routes.explain(endpoint, error))
+
+    def _retire_outdated(self) -> None:
+        with self._lock:
+            for endpoint in self._routes.take_outdated() & self._channels.keys():
+                self._retired.append(self._channels.pop(endpoint))
+                self._methods = {key: one for key, one in self._methods.items() if key[0] != endpoint}
+                self.run_in_background(self._close_if_failing(self._retired[-1]), "retire")
+
+    async def _close_if_failing(self, channel: Any) -> None:
+        """Keep a retired channel from dialing again and again."""
+        await self.sleep(RETIRE_S)
+        failing = grpc.ChannelConnectivity.TRANSIENT_FAILURE.value[0]
+        with self._lock:
+            # Only `grpc.aio` has a public way to read the state without starting a thread.
+            if channel in self._retired and channel._channel.check_connectivity_state(False) == failing:
+                self._retired.remove(channel)
+                channel.close()
 
     def _method(self, endpoint: Endpoint, rpc: Any, shape: str) -> Any:
         forks.reset_if_forked()
+        if time.monotonic() >= self._routes.check_at:
+            self._retire_outdated()
         method = self._methods.get((endpoint, rpc))
         if method is None:
-            make = getattr(self._channel(endpoint), shape)
-            method = make(
-                rpc.path,
-                request_serializer=rpc.request.SerializeToString,
-                response_deserializer=rpc.response.FromString,
-            )
-            self._methods[endpoint, rpc] = method
+            with self._lock:
+                make = getattr(self._channel(endpoint), shape)
+                method = self._methods[endpoint, rpc] = make(
+                    rpc.path,
+                    request_serializer=rpc.request.SerializeToString,
+                    response_deserializer=rpc.response.FromString,
+                )
         return method
 
     def _channel(self, endpoint: Endpoint) -> grpc.Channel:
@@ -200,10 +249,10 @@ class SyncTransport:
                 if self._closing.is_set():
                     raise ValueError("closed")
                 forks.before_channel(is_async=False)
-                options, credentials = self._settings.connection(endpoint)
+                target, options, credentials = self._routes.find(endpoint)
                 if credentials is None:
-                    channel = grpc.insecure_channel(endpoint.target, options)
+                    channel = grpc.insecure_channel(target, options)
                 else:
-                    channel = grpc.secure_channel(endpoint.target, credentials, options)
+                    channel = grpc.secure_channel(target, credentials, options)
                 self._channels[endpoint] = channel
             return channel

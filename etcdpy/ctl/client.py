@@ -72,18 +72,25 @@ class TlsOptions:
         if bool(self.cert) != bool(self.key):
             text = f"KeyFile and CertFile must both be present[key: {self.key}, cert: {self.cert}]"
             raise CommandError(text, EXIT_BAD_ARGUMENTS)
-        files = [_read_file(path) if path else None for path in (self.cert, self.key, self.cacert)]
-        if not any(files) and self.insecure_transport and not self.server_name:
+        paths = (self.cert, self.key, self.cacert)
+        if not any(paths) and self.insecure_transport and not self.server_name and not self.skip_verify:
             return None
-        cert, key, ca = files
-        name = self.server_name or None
-        return Tls(ca=ca, cert=cert, key=key, server_name=name, verify=not self.skip_verify)
+        cert, key, ca = (_source(path) if path else None for path in paths)
+        tls = Tls(
+            ca=ca, cert=cert, key=key, server_name=self.server_name or None, verify=not self.skip_verify
+        )
+        try:
+            tls.load()
+        except OSError as error:
+            raise CommandError(str(error), EXIT_BAD_ARGUMENTS) from error
+        return tls
 
 
-def _read_file(path: str) -> bytes:
+def _source(path: str) -> str | bytes:
+    """Return the path of a file, so that renewals are noticed, or the content of a pipe."""
     try:
         with open(path, "rb") as file:
-            return file.read()
+            return path if file.seekable() else file.read()
     except OSError as error:
         raise CommandError(f"open {path}: {(error.strerror or '').lower()}", EXIT_BAD_ARGUMENTS) from error
 

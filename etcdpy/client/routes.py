@@ -1,0 +1,162 @@
+"""Decides how a transport reaches each endpoint, and when it needs a new channel.
+
+A channel of grpcio keeps the certificates with which it was opened, so renewed files need a new one. grpcio
+also refuses certificates that etcd's client accepts, such as those with P-521 or Ed25519 keys. When its
+handshake fails and one by etcd's rules succeeds, the endpoint is reached through a `Tunnel`, which is slower.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import re
+import ssl
+import time
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+import grpc
+import grpc.aio
+
+from etcdpy.client import forks
+from etcdpy.client.errors import NotSent, error_from_rpc
+from etcdpy.client.settings import Tls
+from etcdpy.tls.settings import Setup, file_stamps
+
+if TYPE_CHECKING:
+    from etcdpy.client.settings import Endpoint, Option, Settings
+    from etcdpy.tls.tunnel import Tunnel
+
+    # The target, options and credentials of a channel.
+    Route = tuple[str, list[Option], grpc.ChannelCredentials | None]
+
+# How often calls look for renewed files, and how often a failed handshake is examined.
+CHECK_INTERVAL_S: Final = 1.0
+# A replaced channel that cannot connect is closed after this time, when no call is about to use it any more.
+RETIRE_S: Final = 2.0
+_HANDSHAKE_FAILURE: Final = re.compile(r"(?i)\b(ssl|tls|tsi)[ _]|verification|peer name|empty address list")
+
+
+class Routes:
+    """The routes of one transport. Safe for concurrent use by threads.
+
+    Attributes:
+        check_at: the time on the monotonic clock from which a call has to use `take_outdated`.
+    """
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._tls = settings.tls or Tls()
+        self._files = (self._tls.ca, self._tls.cert, self._tls.key)
+        self._stamps = file_stamps(self._files)
+        self._loaded: Tls | None = None
+        """The last content of the files that could be used."""
+        self._lock = forks.new_lock()
+        self._is_closed = False
+        self._direct: set[Endpoint] = set()
+        """The endpoints that have had a channel with the TLS of grpcio."""
+        self._tunnels: dict[Endpoint, Tunnel] = {}
+        self._outdated: set[Endpoint] = set()
+        self._examine_at: dict[Endpoint, float] = {}
+        self._reasons: dict[Endpoint, str] = {}
+        self.check_at = 0.0
+
+    def find(self, endpoint: Endpoint) -> Route:
+        """Return the route for a new channel. Blocks, and raises like `Settings.connection`."""
+        if endpoint not in self._tunnels:
+            try:
+                options, credentials = self._settings_for(endpoint).connection(endpoint)
+            except NotSent as error:
+                may_help = endpoint.is_unix or isinstance(error.__cause__, ssl.SSLError)
+                if not may_help or not self.open_tunnel(endpoint):
+                    raise
+            else:
+                if credentials is not None:
+                    with self._lock:
+                        self._direct.add(endpoint)
+                return endpoint.target, options, credentials
+        options = self._settings.channel_options(endpoint)
+        if not endpoint.is_unix:
+            options.append(("grpc.default_authority", endpoint.target))
+        return self._tunnels[endpoint].target, options, None
+
+    def _settings_for(self, endpoint: Endpoint) -> Settings:
+        if not endpoint.is_secure(self._settings.tls):
+            return self._settings
+        with self._lock:
+            self._loaded = self._loaded or self._tls.load()
+            return replace(self._settings, tls=self._loaded)
+
+    def take_outdated(self) -> set[Endpoint]:
+        """Return the endpoints that need a new channel. Each is returned once."""
+        with self._lock:
+            self.check_at = time.monotonic() + CHECK_INTERVAL_S if self._stamps else math.inf
+            stamps = file_stamps(self._files)
+            if stamps != self._stamps:
+                # This fails while only one of certificate and key has been replaced.
+                with contextlib.suppress(OSError):
+                    loaded = self._tls.load()
+                    if loaded != self._loaded:
+                        self._outdated |= self._direct - self._tunnels.keys()
+                    self._loaded, self._stamps = loaded, stamps
+            outdated, self._outdated = self._outdated, set()
+            return outdated
+
+    def note_failure(self, endpoint: Endpoint, error: grpc.RpcError) -> bool:
+        """Record a failed call, and return whether `open_tunnel` should be tried."""
+        if endpoint not in self._direct or endpoint in self._tunnels:
+            return False
+        failure = error_from_rpc(error)
+        with self._lock:
+            if failure.code is grpc.StatusCode.UNAVAILABLE:
+                self.check_at = 0.0
+            if not isinstance(failure, NotSent) or not _HANDSHAKE_FAILURE.search(failure.text):
+                self._reasons.pop(endpoint, None)
+                return False
+            if time.monotonic() < self._examine_at.get(endpoint, 0.0):
+                return False
+            self._examine_at[endpoint] = time.monotonic() + CHECK_INTERVAL_S + self._settings.dial_timeout
+            return True
+
+    def open_tunnel(self, endpoint: Endpoint) -> bool:
+        """Connect by etcd's rules, and return whether the endpoint now has a tunnel. Blocks."""
+        from etcdpy.tls.tunnel import Tunnel
+
+        tls = self._tls
+        ca, cert, key = (None if one == b"" else one for one in self._files)
+        setup = Setup(is_server=False, cert=cert, key=key, ca=ca, verifies=tls.verify, protocols=["h2"])
+        address = endpoint.path if endpoint.is_unix else (endpoint.host, endpoint.port)
+        name = tls.server_name or endpoint.host or "localhost"
+        try:
+            tunnel = Tunnel(setup, address, name, self._settings.dial_timeout)
+        except OSError as error:
+            self._reasons[endpoint] = str(error)
+            return False
+        finally:
+            self._examine_at[endpoint] = time.monotonic() + CHECK_INTERVAL_S
+        with self._lock:
+            if self._is_closed or self._tunnels.setdefault(endpoint, tunnel) is not tunnel:
+                tunnel.close()
+            elif endpoint in self._direct:
+                self._outdated.add(endpoint)
+                self.check_at = 0.0
+            return not self._is_closed
+
+    def explain(self, endpoint: Endpoint, error: grpc.RpcError) -> grpc.RpcError:
+        """Return the error of a call, with the reason why the connection has failed if that is known."""
+        tunnel = self._tunnels.get(endpoint)
+        reason = self._reasons.get(endpoint) if tunnel is None else tunnel.failure
+        if not reason or not isinstance(error_from_rpc(error), NotSent):
+            return error
+        text = f"failed to connect to all addresses; last error: {endpoint.target}: {reason}"
+        return grpc.aio.AioRpcError(
+            grpc.StatusCode.UNAVAILABLE, grpc.aio.Metadata(), grpc.aio.Metadata(), text
+        )
+
+    def close(self) -> None:
+        """Close the tunnels."""
+        with self._lock:
+            self._is_closed = True
+            tunnels, self._tunnels = self._tunnels, {}
+        for tunnel in tunnels.values():
+            tunnel.close()

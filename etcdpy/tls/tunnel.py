@@ -1,0 +1,168 @@
+"""Adds TLS to local connections, for certificates that etcd's client accepts and grpcio does not.
+
+grpcio connects without TLS to a unix socket, which only this process can use on Linux, and only this user
+elsewhere. A thread with its own event loop copies the bytes to and from the server.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import secrets
+import shutil
+import socket
+import ssl
+import struct
+import sys
+import tempfile
+import threading
+from concurrent.futures import Future
+from typing import TYPE_CHECKING
+
+from etcdpy.tls.alerts import explain
+from etcdpy.tls.contexts import ReloadingContext
+
+if TYPE_CHECKING:
+    from etcdpy.tls.settings import Setup
+
+    Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+CHUNK_BYTES = 256 * 1024
+# `close` may run on an event loop. It does not wait for a connection that is being opened.
+CLOSE_WAIT_S = 0.1
+# The start of HTTP/2 with empty settings. In TLS 1.3, only the response shows that the server accepts us.
+_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"
+_CREDENTIALS = struct.Struct("iII")
+
+
+class Tunnel:
+    """A tunnel to one server, at a host and port or at the path of a unix socket.
+
+    The constructor connects once, and raises `OSError` with the reason if that fails.
+
+    Attributes:
+        target: the local end, in the syntax of the gRPC library.
+        failure: why the last connection has failed; empty if it has not.
+    """
+
+    def __init__(self, setup: Setup, address: tuple[str, int] | str, name: str, timeout_s: float) -> None:
+        self._context = ReloadingContext(setup)
+        self._address = address
+        self._name = name
+        self._timeout_s = timeout_s
+        self._writers: set[asyncio.StreamWriter] = set()
+        self._stop: Future[None] = Future()
+        self.target = self.failure = ""
+        ready: Future[None] = Future()
+        self._thread = threading.Thread(
+            target=lambda: asyncio.run(self._run(ready)), name="etcd-client-tunnel", daemon=True
+        )
+        self._thread.start()
+        ready.result()
+
+    def close(self) -> None:
+        """Close the local socket and all connections."""
+        self._stop.set_result(None)
+        self._thread.join(CLOSE_WAIT_S)
+
+    async def _run(self, ready: Future[None]) -> None:
+        with contextlib.ExitStack() as stack:
+            try:
+                await self._try_once()
+                server = await asyncio.start_unix_server(self._serve, self._choose_path(stack))
+            except Exception as error:  # noqa: BLE001 (the constructor waits for a result)
+                ready.set_exception(OSError(_reason(error)))
+                return
+            ready.set_result(None)
+            await asyncio.wrap_future(self._stop)
+            server.close()
+            for writer in self._writers:
+                writer.transport.abort()
+            others = asyncio.all_tasks() - {asyncio.current_task()}
+            await asyncio.gather(*others, return_exceptions=True)
+
+    async def _try_once(self) -> None:
+        reader, writer = await self._connect()
+        try:
+            writer.write(_PREFACE)
+            async with asyncio.timeout(self._timeout_s):
+                if not await reader.read(1):
+                    raise ConnectionError("the server has closed the connection after the TLS handshake")
+        finally:
+            writer.transport.abort()
+
+    def _choose_path(self, stack: contextlib.ExitStack) -> str:
+        if not hasattr(socket, "AF_UNIX"):
+            raise OSError(
+                "the certificates are valid, but grpcio cannot use their form on this system; "
+                "use RSA, P-256 or P-384 keys, and a CA file with the root CA"
+            )
+        if sys.platform == "linux":  # a name without a file, which a killed process would leave behind
+            name = f"etcdpy-{secrets.token_hex(16)}"
+            self.target, path = f"unix-abstract:{name}", f"\0{name}"
+        else:
+            directory = tempfile.mkdtemp(prefix="etcdpy-")
+            stack.callback(shutil.rmtree, directory, ignore_errors=True)
+            self.target, path = f"unix:{directory}/tls", f"{directory}/tls"
+        return path
+
+    async def _connect(self) -> Streams:
+        address, context = self._address, self._context
+        async with asyncio.timeout(self._timeout_s):
+            if isinstance(address, str):
+                return await asyncio.open_unix_connection(address, ssl=context, server_hostname=self._name)
+            return await asyncio.open_connection(*address, ssl=context, server_hostname=self._name)
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writers = [writer]
+        try:
+            if not _is_own(writer):
+                return
+            remote_reader, remote_writer = await self._connect()
+            writers.append(remote_writer)
+            self._writers.update(writers)
+            self.failure = ""
+            if not self._stop.done():
+                await asyncio.gather(self._copy(reader, remote_writer), self._copy(remote_reader, writer))
+        except OSError as error:
+            self.failure = _reason(error)
+        finally:
+            for one in writers:
+                one.transport.abort()
+                self._writers.discard(one)
+
+    async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Copy until one side ends, then close `writer`, which ends the other direction."""
+        try:
+            while data := await reader.read(CHUNK_BYTES):
+                writer.write(data)
+                await writer.drain()
+        except ssl.SSLError as error:
+            self.failure = _reason(error)
+        except OSError:
+            pass
+        if writer.can_write_eof():
+            with contextlib.suppress(OSError):
+                writer.write_eof()  # a forked child may keep the socket open
+            writer.close()  # grpcio still gets the last responses
+        else:
+            writer.transport.abort()  # closing TLS would wait for a server that may be gone
+
+
+def _is_own(writer: asyncio.StreamWriter) -> bool:
+    """Return whether this process has connected. A socket without a file has no permissions."""
+    if sys.platform == "linux":
+        accepted = writer.get_extra_info("socket")
+        peer = accepted.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        return bool(_CREDENTIALS.unpack(peer)[0] == os.getpid())
+    else:  # noqa: RET505 (mypy skips only branches for other platforms)
+        return True
+
+
+def _reason(error: Exception) -> str:
+    if isinstance(error, ssl.SSLError):
+        return explain(error)
+    if isinstance(error, OSError) and error.errno is not None and error.errno > 0:
+        return os.strerror(error.errno)
+    return str(error) or ("timed out" if isinstance(error, TimeoutError) else "the connection was closed")
