@@ -20,12 +20,18 @@ from etcdpy.logs.logger import Logger, check_log_settings
 from etcdpy.logs.outputs import BadLogSetting, Rotation, is_file
 from etcdpy.redaction import hide_in_message
 from etcdpy.server.startup import bootstrap
-from etcdpy.tls.files import read_authorities, read_key_pair
+from etcdpy.tls.certificates import BadCertificate
+from etcdpy.tls.chains import Usage, find_path
+from etcdpy.tls.contexts import ReloadingContext
+from etcdpy.tls.files import read_authorities, read_certificates, read_key_pair
+from etcdpy.tls.identity import has_name
 from etcdpy.tls.member_files import find_file_problems
+from etcdpy.tls.setups import client_port_setup, peer_setups
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from etcdpy.cluster.urls import Url
     from etcdpy.config.settings import Config
     from etcdpy.config.sources import DeferredLog
 
@@ -60,7 +66,13 @@ def _check(config: Config, found: Findings) -> None:
             step(config, found)
         except ConfigError as error:
             found.errors.append(_error_line(error))
-        except (BadLogSetting, BootstrapError, bootstrap.DataDirectoryError, OSError) as error:
+        except (
+            BadCertificate,
+            BadLogSetting,
+            BootstrapError,
+            bootstrap.DataDirectoryError,
+            OSError,
+        ) as error:
             found.errors.append(str(error))
 
 
@@ -145,13 +157,51 @@ def _check_cluster(config: Config, found: Findings) -> None:
 
 
 def _check_tls(config: Config, found: Findings) -> None:
-    errors, warnings = find_file_problems(config, datetime.datetime.now(datetime.UTC))
+    now = datetime.datetime.now(datetime.UTC)
+    errors, warnings = find_file_problems(config, now)
     found.errors += errors
     found.warnings += warnings
     if config.discovery_cacert:
         read_authorities(config.discovery_cacert, found.warnings.append)
     if config.discovery_cert:
         read_key_pair(config.discovery_cert, config.discovery_key, found.warnings.append)
+    if errors:
+        return
+    # OpenSSL may refuse a key or a cipher suite. Without a certificate, a setup would write one.
+    if config.cert_file:
+        ReloadingContext(client_port_setup(config, ()))
+        _check_names(config.cert_file, config.advertise_client_urls, found)
+    if config.peer_cert_file:
+        for setup in peer_setups(config):
+            ReloadingContext(setup)
+        _check_names(config.peer_cert_file, config.initial_advertise_peer_urls, found)
+        _check_peer_trust(config, now, found)
+
+
+def _check_names(cert: str, advertised: Sequence[Url], found: Findings) -> None:
+    """Warn about advertised hosts that a certificate is not valid for."""
+    own = read_certificates(cert)[0].data
+    hosts = {url.host for url in advertised if url.scheme == "https" and not is_wildcard(url.host)}
+    if missing := sorted(host for host in hosts if not has_name(own, host)):
+        text = f"certificate file {cert} is not valid for {', '.join(missing)}, which the member advertises"
+        found.warnings.append(f"{text}; issue it again with these alternative names")
+
+
+def _check_peer_trust(config: Config, now: datetime.datetime, found: Findings) -> None:
+    """Warn if other members with the same CA file would refuse this one."""
+    if not config.peer_trusted_ca_file:
+        return
+    trusted = read_authorities(config.peer_trusted_ca_file)
+    outgoing = config.peer_client_cert_file or config.peer_cert_file
+    for cert, usage in ((config.peer_cert_file, Usage.SERVER), (outgoing, Usage.CLIENT)):
+        chain = read_certificates(cert)
+        try:
+            if chain[0].not_before <= now <= chain[0].not_after:  # otherwise it has a warning already
+                find_path(chain, trusted, usage, now)
+        except BadCertificate as error:
+            remedy = f"issue it for serverAuth and clientAuth with a CA of {config.peer_trusted_ca_file}"
+            found.warnings.append(f"other members may refuse certificate file {cert}: {error}; {remedy}")
+            return
 
 
 def _error_line(error: ConfigError) -> str:

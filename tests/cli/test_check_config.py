@@ -83,6 +83,19 @@ def test_certificates_are_read_and_all_errors_reported(check, tmp_path):
     assert "does not match certificate file" in lines[1]
 
 
+def test_certificates_that_others_would_refuse_are_reported(check, tmp_path):
+    authority, url = Authority(tmp_path), "https://127.0.0.1:2380"
+    flags = ["--name=a", "--data-dir=d", f"--initial-advertise-peer-urls={url}"]
+    good = authority.peer_flags(authority.member())
+    assert check(*flags, *good) == (0, [])
+    code, (line,) = check(*flags, *authority.peer_flags(authority.member("other", ["a.example"])))
+    assert (code, "is not valid for 127.0.0.1" in line) == (0, True)
+    code, (line,) = check(*flags, *authority.peer_flags(authority.server()))
+    assert (code, "lacks the extended key usage clientAuth" in line) == (0, True)
+    code, (line,) = check(*flags, *good, "--cipher-suites=TLS_RSA_WITH_RC4_128_SHA")
+    assert (code, "OpenSSL does not have the cipher suites" in line) == (1, True)
+
+
 def test_warnings_name_their_line_and_do_not_fail(check):
     Path("c.yml").write_text("name: a\ndata-dir: d\nmax-wal: 3\ninitial-cluster: a=http://a.example:2380\n")
     code, lines = check("--config-file=c.yml")
