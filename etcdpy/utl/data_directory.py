@@ -51,7 +51,6 @@ def create_data_directory(layout: Layout) -> Iterator[Layout]:
         CommandError: the directory is not empty, or a file cannot be written.
     """
     staging_dir = layout.data_dir / STAGING_NAME
-    was_unfinished = staging_dir.is_dir()
     _require_absent(layout)
     is_wal_inside = layout.wal_dir == layout.data_dir / MEMBER_DIRECTORY / "wal"
     wal_parent = staging_dir / MEMBER_DIRECTORY if is_wal_inside else layout.wal_dir / STAGING_NAME
@@ -71,10 +70,8 @@ def create_data_directory(layout: Layout) -> Iterator[Layout]:
             sync_path(staging_dir / MEMBER_DIRECTORY)
             (staging_dir / MEMBER_DIRECTORY).rename(layout.data_dir / MEMBER_DIRECTORY)
         except BaseException as error:
+            _empty(staging_dir)
             _remove_directories(created)
-            if was_unfinished:  # otherwise a member would start without data
-                with suppress(OSError):
-                    staging_dir.mkdir()
             if isinstance(error, OSError) and error.filename is None and error.strerror:
                 raise CommandError(f"write {layout.data_dir}: {error.strerror.lower()}") from error
             raise
@@ -107,12 +104,31 @@ def finish_log(
 
 
 def _require_absent(layout: Layout) -> None:
-    for path in (layout.data_dir, layout.wal_dir):
-        shutil.rmtree(path / STAGING_NAME, ignore_errors=True)
-    if layout.data_dir.exists() and (not layout.data_dir.is_dir() or any(layout.data_dir.iterdir())):
+    """Remove the files of an unfinished run. Raise CommandError if the directories have any others."""
+    if _is_occupied(layout.data_dir):
         raise CommandError(f'data-dir "{layout.data_dir}" not empty or could not be read')
-    if layout.wal_dir.exists() and (not layout.wal_dir.is_dir() or any(layout.wal_dir.iterdir())):
+    if _is_occupied(layout.wal_dir):
         raise CommandError(f'wal-dir "{layout.wal_dir}" exists')
+    # The directory itself stays until a run succeeds: without it, a member would start without data.
+    _empty(layout.data_dir / STAGING_NAME)
+    if layout.wal_dir != layout.data_dir:
+        shutil.rmtree(layout.wal_dir / STAGING_NAME, ignore_errors=True)
+
+
+def _is_occupied(path: Path) -> bool:
+    return path.exists() and (not path.is_dir() or any(one.name != STAGING_NAME for one in path.iterdir()))
+
+
+def _empty(staging_dir: Path) -> None:
+    """Remove what is in a temporary directory, if that exists."""
+    if staging_dir.is_symlink():
+        staging_dir.unlink()
+    for path in staging_dir.glob("*"):
+        if path.is_dir():
+            shutil.rmtree(path, ignore_errors=True)
+        else:
+            with suppress(OSError):
+                path.unlink()
 
 
 def _remove_directories(created: list[Path]) -> None:

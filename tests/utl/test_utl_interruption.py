@@ -98,11 +98,12 @@ def test_no_member_starts_on_what_kill_9_leaves(utl):
         assert [path.name for path in data.iterdir()] == ["member"]
 
 
-def test_a_failed_retry_leaves_the_directory_unfinished(utl):
+@pytest.mark.parametrize("flags", [(), ("--wal-dir=.",)], ids=["bad file", "occupied directory"])
+def test_a_failed_retry_leaves_the_directory_unfinished(utl, flags):
     data = utl.directory / "data"
     (data / STAGING_NAME).mkdir(parents=True)
     (utl.directory / "file").write_bytes(b"")
-    assert utl.run("snapshot", "restore", "file", f"--data-dir={data}").code == 1
+    assert utl.run("snapshot", "restore", "file", f"--data-dir={data}", *flags).code == 1
     with pytest.raises(DataDirectoryError, match="has not finished"):
         lock_data_directory(resolve_layout(str(data), ""))
 
