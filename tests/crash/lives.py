@@ -1,4 +1,4 @@
-"""Scenarios for `stopping`: a member from start to end, a restore by etcdpyutl, and installing a snapshot."""
+"""Scenarios for `stopping`: a member from start to end, the commands of etcdpyutl, installing a snapshot."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import os
 import random
 import shutil
 from dataclasses import dataclass
+from functools import partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -17,16 +18,19 @@ from etcdpy.backend import Bucket, defragment
 from etcdpy.backend.tally import EMPTY_BYTES, record_bytes
 from etcdpy.config.settings import Config
 from etcdpy.logs.logger import Logger
+from etcdpy.mvcc.record_import import import_records
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import HardState, Ready, Snapshot
 from etcdpy.server.errors import NoSpace
 from etcdpy.server.platform import DEFAULT_LIMITS
 from etcdpy.server.scheduler import Scheduler
+from etcdpy.server.snapshots import incoming, receiving
 from etcdpy.server.space import alarm_clearing, auto_defragmentation
 from etcdpy.server.space.actions import Action
 from etcdpy.server.startup import bootstrap
 from etcdpy.server.startup.databases import DatabaseFiles
+from etcdpy.utl import database as utl_database
 from etcdpy.utl import main as utl
 from etcdpy.v2.extension import V2Extension
 from tests.support.waiting import wait_until
@@ -49,6 +53,8 @@ def set_small_limits() -> None:
     for function in (wal.Log.open, wal.Log.create):
         function.__func__.__kwdefaults__["segment_bytes"] = SEGMENT_BYTES  # type: ignore[union-attr]
     vars(defragment)["STEP_ROWS"] = 16
+    for module in (receiving, utl_database):  # so that an import sorts in files, and merges them
+        vars(module)["import_records"] = partial(import_records, run_rows=4, runs_max=3)
 
 
 def configuration(directory: Path) -> Config:
@@ -353,6 +359,47 @@ class Restore(Scenario):
         assert asyncio.run(restart_and_read(directory)) == self._seen
 
 
+class RepeatedRestore(Restore):
+    """A restore into what a killed one has left. No member may take that for a new, empty directory."""
+
+    def begin(self, directory: Path) -> None:
+        snap_dir = directory / bootstrap.STAGING_NAME / "member" / "snap"
+        snap_dir.mkdir(parents=True)
+        (snap_dir / "db").write_bytes(b"half")
+
+    def check(self, directory: Path, acknowledged: int) -> None:
+        assert (directory / "member").exists() or (directory / bootstrap.STAGING_NAME).exists()
+        super().check(directory, acknowledged)
+
+
+class Conversion(Scenario):
+    """`etcdpyutl export`, `defrag` of the bbolt file, `import` and `defrag`. Each can be repeated."""
+
+    def __init__(self, place: Path) -> None:
+        self._place = place
+        self._seen: Seen | None = None
+
+    def prepare(self) -> None:
+        async def run() -> None:
+            await (await live(self._place / "source", _ignore, calls())).stop()
+            shutil.copytree(self._place / "source", self._place / "reference")
+            self._seen = await restart_and_read(self._place / "reference")
+
+        asyncio.run(run())
+
+    def run(self, directory: Path, acknowledge: Callable[[int], None]) -> None:
+        source = self._place / "source"
+        for command, target in (("export", directory / "etcd"), ("import", directory / "etcdpy")):
+            if not (target / "member").exists():
+                assert utl.main([command, f"--from={source}", f"--data-dir={target}"]) == 0
+            assert utl.main(["defrag", f"--data-dir={target}"]) == 0
+            source = target
+
+    def check(self, directory: Path, acknowledged: int) -> None:
+        self.run(directory, lambda _: None)
+        assert asyncio.run(restart_and_read(directory / "etcdpy")) == self._seen
+
+
 class Install(Scenario):
     """A member that is behind installs the snapshot of another one."""
 
@@ -416,11 +463,24 @@ class Install(Scenario):
     def check(self, directory: Path, acknowledged: int) -> None:
         found = asyncio.run(restart_and_read(directory))
         assert found in self._seen[acknowledged:], f"{acknowledged}: {found}"
+        left = [name for name in os.listdir(directory / "member" / "snap") if ".snap.db" in name]
+        assert not left, left
+
+
+class InstallWithLittleRoom(Install):
+    """As `Install`, but the received file is read only when it is complete, and freed while it is read."""
+
+    def prepare(self) -> None:
+        vars(incoming)["ROOMY_RATIO"] = 1 << 60
+        super().prepare()
 
 
 SCENARIOS: dict[str, Callable[[Path], Scenario]] = {
     "member": WholeLife,
     "maintenance": SelfMaintenance,
     "restore": Restore,
+    "repeated_restore": RepeatedRestore,
+    "conversion": Conversion,
     "install": Install,
+    "install_with_little_room": InstallWithLittleRoom,
 }

@@ -1,8 +1,8 @@
 """A member that is stopped before any disk operation, or during a write, keeps all acknowledged changes.
 
 The scenarios in `lives` include all kinds of operations: a new log and its segments, appends, raft snapshots
-and purges, flushes of the backend, compactions, a defragmentation, a snapshot for a client, and
-self-maintenance. The slow test stops at each step, the quick one at a sample of them.
+and purges, flushes of the backend, compactions, a defragmentation, a snapshot for a client, self-maintenance,
+and the commands of etcdpyutl. The slow test stops at each step, the quick one at a sample of them.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.crash.lives import SCENARIOS
 from tests.support.groups import installed_program
 
 pytestmark = pytest.mark.external
@@ -53,7 +54,9 @@ def place(tmp_path: Path) -> Path:
     return MEMORY if MEMORY.is_dir() else tmp_path
 
 
-@pytest.mark.parametrize(("scenario", "every"), [("member", 17), ("restore", 7), ("install", 9)])
+@pytest.mark.parametrize(
+    ("scenario", "every"), [("member", 17), ("restore", 9), ("install", 11), ("conversion", 53)]
+)
 def test_acknowledged_changes_survive_a_stop_at_some_steps(
     library: Path, tmp_path: Path, scenario: str, every: int
 ) -> None:
@@ -62,7 +65,7 @@ def test_acknowledged_changes_survive_a_stop_at_some_steps(
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("scenario", ["member", "maintenance", "restore", "install"])
+@pytest.mark.parametrize("scenario", SCENARIOS)
 def test_acknowledged_changes_survive_a_stop_at_every_step(
     library: Path, tmp_path: Path, scenario: str
 ) -> None:
