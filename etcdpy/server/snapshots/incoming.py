@@ -1,7 +1,11 @@
-"""The temporary file of a snapshot that is being received: the event loop writes it, and a thread reads it.
+"""The temporary file that holds the leader's snapshot while a follower receives it.
 
-bbolt's pages may be in any order, so a file is read when it is complete. etcdpy sends the records in their
-order and names their first page. Such a file can be read while it arrives.
+The event loop appends the bytes as they arrive, and a thread converts them to an LMDB database. The thread
+reads the file in one of three ways:
+
+- A file from etcd may have its pages in any order, so it is read when it is complete.
+- etcdpy sends the records in order, and their first page in a header. Such a file is read while it arrives.
+- If disk space is short, any file is read when it is complete, and each part is freed after it was read.
 """
 
 from __future__ import annotations
@@ -80,6 +84,7 @@ class IncomingFile:
             raise OSError(errno.ENOSPC, f"no room for the snapshot in {self._directory}: {lack}")
 
     def _room(self) -> int:
+        """Return the free bytes on the volume that a transfer may use."""
         volume = volume_of(self._directory)
         if volume is None:
             return sys.maxsize
@@ -125,7 +130,7 @@ class IncomingFile:
 
     @contextmanager
     def open(self) -> Iterator[bolt.BoltFile]:
-        """Map the file. Read `records` first, because only then has the rest arrived."""
+        """Map the file. Read `records` to their end before any other bucket, which may not have arrived."""
         if self._meta is not None:
             self._wait(META_PAGES * self._meta.page_bytes)
         with self._changed:
@@ -136,7 +141,7 @@ class IncomingFile:
             yield reader
 
     def records(self, reader: bolt.BoltFile) -> Iterator[Row]:
-        """Return the rows of the bucket `key`. They can be read only once."""
+        """Return the rows of the bucket `key`, waiting for those that have not arrived. Call it only once."""
         return chain.from_iterable(self._record_parts(reader))
 
     def _record_parts(self, reader: bolt.BoltFile) -> Iterator[Iterator[Row] | list[Row]]:
@@ -171,14 +176,14 @@ class IncomingFile:
 
 
 class _Holes:
-    """Returns the parts of a mapped file that have been read to the file system, where that is possible."""
+    """Frees the disk space of parts of a mapped file, by punching holes. Does nothing except on Linux."""
 
     def __init__(self, data: mmap.mmap) -> None:
         self._data = data
         self._start = self._end = 0
 
     def add(self, start: int, end: int) -> None:
-        """Free these bytes, together with their neighbours if those follow."""
+        """Note that these bytes are no longer needed. Adjacent parts are collected and freed together."""
         if start != self._end or end - self._start > HOLE_BYTES_MAX:
             self._free()
             self._start = start

@@ -1,7 +1,11 @@
-"""Decides for how long snapshots may keep a compaction waiting.
+"""Decides between a snapshot and a compaction when both are due.
 
-While it waits, the history grows. That is the only way in which a snapshot uses room, so nothing is aborted
-while no compaction is due, however full the database or the volume is.
+A snapshot reads the records from the live database, so compactions pause until it has been sent. Meanwhile no
+history is removed and the database grows. To limit that, a new snapshot may have to wait for the compaction,
+and an open one is aborted if nobody reads it or if room runs out.
+
+A snapshot uses no room in any other way. So while no compaction is due, none is aborted, however full the
+database or the volume is.
 """
 
 from __future__ import annotations
@@ -16,17 +20,17 @@ if TYPE_CHECKING:
 IDLE_S_MAX = 30.0
 # The same for a follower's when room is running out. Raft sends another one.
 FOLLOWER_IDLE_S_MAX = 3.0
-# Snapshots that follow each other would never let a compaction run. After it has waited this long, it gets as
-# much time before the next one.
+# One snapshot after the other would never let a compaction run. Once it has waited this long, the next
+# snapshot starts only when the compaction has finished or has run for as long.
 TURN_S = 10.0
-# After it has waited this long, a client's snapshot also waits for the open ones, which could always overlap.
+# Neither would overlapping snapshots. Once it has waited this long, no client joins the open snapshots.
 OVERLAP_S_MAX = 60.0
 # Free shares of the quota. Below the first, room is short. Below the second, it is running out.
 SHORT_SHARE, LAST_SHARE = 0.2, 0.05
 
 
 class PausedCompaction:
-    """The compactions that were due at one moment, and the room that was left then."""
+    """A compaction that competes with snapshots: since when, and how much room was left at that time."""
 
     def __init__(self, member: Member) -> None:
         self._state = state = member.state
@@ -37,14 +41,20 @@ class PausedCompaction:
         self._writable_before = self._volumes.writable_bytes
 
     def is_over(self, now: float) -> bool:
-        """Return whether it has finished or had its turn. Call it regularly, because it notes the pauses."""
+        """Return whether the compaction has finished, or has run for `TURN_S` without a pause.
+
+        Call it regularly, because it also records until when the compaction was paused.
+        """
         compactor = self._state.store.compactor
         if compactor.pauses:
             self._paused_at = now
         return compactor.finished_revision >= self._revision or now - self._paused_at > TURN_S
 
     def goes_first(self, *, is_for_followers: bool) -> bool:
-        """Return whether a new snapshot should wait. That of a follower never waits for other snapshots."""
+        """Return whether a new snapshot has to wait for the compaction.
+
+        A follower's snapshot does not while the compaction is paused, because that may take any time.
+        """
         is_paused = self._state.store.compactor.pauses > 0
         if is_paused and is_for_followers:
             return False
@@ -52,7 +62,7 @@ class PausedCompaction:
         return waited_s > (OVERLAP_S_MAX if is_paused else TURN_S) or self._quota_room() < SHORT_SHARE
 
     def reason_to_abort(self, snapshot: OpenSnapshot, now: float) -> str | None:
-        """Return why a snapshot has to end now. That of a follower never has to while it is being read."""
+        """Return why an open snapshot must end now, or None. A follower's goes on as long as it is read."""
         idle_s = now - snapshot.read_at
         if idle_s >= IDLE_S_MAX:
             return f"it was not read for {IDLE_S_MAX:g} s, and a compaction is waiting for it"
@@ -70,7 +80,7 @@ class PausedCompaction:
         return 1.0 if limit < 0 else 1 - self._state.backend.live_bytes / limit
 
     def _is_volume_filling(self) -> bool:
-        """Return whether half of the writes that the volume had room for, before an alarm, have been made."""
+        """Return whether writes have taken half of the room that the volume had when the pause began."""
         writable = self._volumes.writable_bytes
         if writable is None:
             return False

@@ -1,4 +1,7 @@
-"""Reports what a member does by itself to keep its space: one log line and one count for each action."""
+"""Logs and counts the maintenance that a member starts without an operator, such as a defragmentation.
+
+The counts are the metric `etcdpy_maintenance_actions_total`.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class Action(Enum):
-    """The name in lower case is the label of the metric, the value is the message in the log."""
+    """A kind of maintenance. Its name in lower case labels the metric; its value is the log message."""
 
     DEFRAGMENT = "starting automatic defragmentation"
     COMPACT = "compacted the history to stay within the quota"
@@ -21,7 +24,12 @@ class Action(Enum):
 
 
 class Actions:
-    """The actions of one member since its start."""
+    """The actions of one member since its start.
+
+    Attributes:
+        counts: how often each action was taken.
+        on_action: called with each action. The simulator counts them with it.
+    """
 
     def __init__(self, log: Logger) -> None:
         self._log = log
@@ -29,6 +37,7 @@ class Actions:
         self.on_action: Callable[[Action], None] = lambda action: None
 
     def record(self, action: Action, reason: str, **fields: object) -> None:
+        """Count an action, and log it with its reason and further fields."""
         self.counts[action] += 1
         self.on_action(action)
         write = self._log.warn if action is Action.RAISE_ALARM else self._log.info

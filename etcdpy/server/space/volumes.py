@@ -1,8 +1,8 @@
 """Watches the free space on the volumes of the database and the log.
 
-A member ends when it cannot write. That costs nothing but the member while the others have a quorum, whereas
-NOSPACE would stop all writes. Otherwise it raises the alarm in time, so that reads go on. All members
-then refuse writes before they propose them, because refused entries would fill its log, too.
+If the other members have a quorum, a member with a full volume ends: a NOSPACE alarm would stop the writes of
+a cluster that works. If the quorum needs it, it raises the alarm in time, so that reads go on. All members
+then refuse writes before they propose them, because entries that fail when applied still fill its log.
 
 Deletes and compactions continue during an alarm, but need room too. A delete that is too large is refused,
 and a compaction takes smaller steps. If the database cannot be written all the same, see `WaitingFlush`.
@@ -181,7 +181,10 @@ class VolumeMonitor:
         return data.available_bytes + backend.size_bytes - backend.size_in_use_bytes - backend.growth_bytes
 
     def _measure(self) -> int | None:
-        """Look up the volumes. Set and return `writable_bytes`."""
+        """Look up the volumes. Set and return `writable_bytes`, which is negative when the reserve is in use.
+
+        Also set how much a defragmentation has to leave free.
+        """
         found = {name: self._volume_of(directory) for name, directory in self._directories.items()}
         self.by_name = {name: volume for name, volume in found.items() if volume is not None}
         data, wal = found[DATA], found[WAL]
