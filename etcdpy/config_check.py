@@ -137,10 +137,17 @@ def _check_writable(flag: str, path: Path, found: Findings, *, is_directory: boo
 
 
 def _check_cluster(config: Config, found: Findings) -> None:
-    """Check `--initial-cluster`, if the member would use it."""
+    """Check `--join` and `--initial-cluster`, if the member would use them."""
     has_data = bootstrap.layout(config).wal_dir.is_dir() and bootstrap.has_data(config)
     if has_data or config.discovery_srv or config.discovery_endpoints:
         return
+    if config.join:
+        from etcdpy.join.cluster_api import ClusterApi  # the gRPC library is slow to import
+        from etcdpy.join.founding import founding_cluster
+
+        ClusterApi(config)  # reads the credentials
+        if founding_cluster(config) is None:
+            return
     urls_by_name = validation.check_initial_cluster(config)
     check_local_name(urls_by_name, config.name)
     check_duplicates(urls_by_name)

@@ -16,14 +16,13 @@ server.
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy import cli
-from etcdpy.text_input import BOM, decode_text, unwrap
+from etcdpy.text_input import BOM, decode_password, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import MutableMapping, Sequence
@@ -98,7 +97,7 @@ def take_root_password(environment: MutableMapping[str, str]) -> str:
 def read_password_file(file: str) -> str:
     """Return the content of a file without its byte order mark and last line end. Raises BadVariable."""
     try:
-        password = re.sub(r"\r\n?", "\n", decode_text(Path(file).read_bytes())).rstrip("\n")
+        password = decode_password(Path(file).read_bytes())
     except OSError as error:
         raise BadVariable(f"{PASSWORD_FILE}: {error}") from error
     except UnicodeDecodeError:

@@ -16,6 +16,7 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -167,6 +168,7 @@ class Server:
         }
         self.lock = -1
         self.root_password = ""
+        self.is_founder = not config.is_joining
         self._advancer: asyncio.Task[None] | None = None
         self._listeners: Listeners | None = None
         self._tracing: Tracing | None = None
@@ -221,9 +223,11 @@ class Server:
             listen_metrics_urls=self.config.listen_metrics_urls,
         )
         await _first(published, self.failed)
+        if self.config.join and self.member.is_learner and not self.failed.done():
+            await self._become_voter()
         if self.failed.done():
             return
-        if self.root_password and not self.config.is_joining:
+        if self.root_password and self.is_founder:
             await self._create_root_user()
         await self._listeners.start()
         if self._console is not None:
@@ -262,6 +266,19 @@ class Server:
         self.member.when_caught_up(applied.set_result)
         self._runtime.raft_loop.wake()
         await _first(applied, self.failed)
+
+    async def _become_voter(self) -> None:
+        """Wait for the promotion. The client port opens afterwards, so a healthy member is one that votes."""
+        from etcdpy.join.joiner import promote
+
+        promotion = self._loop.create_task(promote(self.member, self.log, self.root_password))
+        try:
+            await _first(promotion, self.failed)
+        finally:
+            promotion.cancel()
+            await asyncio.wait([promotion])
+        if not promotion.cancelled():
+            promotion.result()
 
     async def _create_root_user(self) -> None:
         made: asyncio.Future[Exception | None] = self._loop.create_future()
@@ -353,7 +370,8 @@ async def start(
     """Start a member on the running event loop and return once it serves, or has failed (`Server.failed`).
 
     Args:
-        root_password: a new cluster starts with authentication enabled and this password for root.
+        root_password: a new cluster starts with authentication enabled and this password for root. It also is
+            the default password for `config.join`.
         srv: resolves `--discovery-srv`, instead of the machine's DNS servers.
 
     Raises:
@@ -373,8 +391,10 @@ async def start(
         local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
         fields = config_report.settings(config, is_initialized=has_data, local_address=local_address)
         log.info("starting an etcd server", **fields)
-        cluster = None if has_data else await find_cluster(config, log, tls, srv)
-        server = Server(config, log, cluster, tls)
+        if config.join:
+            server = await _join(config, log, tls, root_password)
+        else:
+            server = Server(config, log, None if has_data else await find_cluster(config, log, tls, srv), tls)
     except BaseException:
         os.close(lock)
         raise
@@ -385,6 +405,30 @@ async def start(
     except BaseException:
         await server.stop()
         raise
+    return server
+
+
+async def _join(config: Config, log: Logger, tls: PeerTls | None, root_password: str) -> Server:
+    """Create the server of a member with `--join`. Without data, wait until it has a place in a cluster."""
+    from etcdpy.join.founding import is_founder
+
+    if bootstrap.has_data(config):
+        server = Server(config, log, None, tls)
+    else:
+        # Imported here because it needs the gRPC library, which a member otherwise runs without.
+        from etcdpy.join.decision import Found
+        from etcdpy.join.joiner import find_place
+
+        # A member whose log is only in another place must fail before it has removed itself.
+        where, loop = bootstrap.layout(config), MemberLoop(asyncio.get_running_loop())
+        with explained(where.backend):
+            bootstrap.check_no_database(
+                where, DatabaseFiles(config, where.backend, loop.call_from_thread, log)
+            )
+        place = await find_place(config, log, tls, root_password)
+        settings = config if isinstance(place, Found) else replace(config, initial_cluster_state="existing")
+        server = Server(settings, log, place.cluster, tls)
+    server.is_founder = is_founder(config, server.member.member_id)
     return server
 
 

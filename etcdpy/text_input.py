@@ -29,6 +29,11 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
     return data.decode(wide_encoding(data) or "utf-8", errors).removeprefix(BOM)
 
 
+def decode_password(data: bytes) -> str:
+    """Return the password in a file, without the last line ends. Raises UnicodeDecodeError."""
+    return re.sub(r"\r\n?", "\n", decode_text(data)).rstrip("\n")
+
+
 def text_bytes(text: str) -> bytes:
     """Return the bytes of an argument or of standard input. `os.fsencode` changes invalid ones on Windows."""
     return text.encode(sys.getfilesystemencoding(), "surrogateescape")

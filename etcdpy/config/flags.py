@@ -21,6 +21,7 @@ from etcdpy.config.value_types import (
     DURATION,
     HOST_NAMES,
     INT,
+    JOIN_URLS,
     MILLISECONDS,
     ORIGINS,
     STRING,
@@ -192,6 +193,21 @@ class ClusteringFlags:
     advertise_client_urls: tuple[Url, ...] = flag(
         URLS, (CLIENT_URL_DEFAULT,), "This member's client URLs to advertise to clients and other members."
     )
+    join: tuple[Url, ...] = flag(
+        JOIN_URLS,
+        (),
+        "Client URLs of a cluster. A member without data adds itself to it, or replaces its former self.",
+    )
+    join_user: str = flag(STRING, "", "User with the role root for --join (default root).", is_secret=True)
+    join_password_file: str = flag(STRING, "", "Path to a file with the password for --join.")
+    join_password: str = flag(
+        STRING, "", "Password for --join. Only as ETCD_JOIN_PASSWORD or in a config file.", is_secret=True
+    )
+    join_cacert: str = flag(STRING, "", "Path to the CA certificates for --join (default --trusted-ca-file).")
+    join_cert: str = flag(
+        STRING, "", "Path to the client certificate for --join (default --client-cert-file, or --cert-file)."
+    )
+    join_key: str = flag(STRING, "", "Path to the key of --join-cert.")
     discovery: str = flag(STRING, "", "URL of a v2 discovery service.")
     discovery_fallback: str = flag(
         choice("exit", "proxy"),

@@ -121,6 +121,18 @@ class Config(
         return self.initial_cluster_state == "existing"
 
     @property
+    def has_initial_cluster(self) -> bool:
+        """Whether `--initial-cluster` was given, and is not just the default."""
+        defaults = (INITIAL_CLUSTER_DEFAULT, self.default_initial_cluster())
+        is_given = self.is_set("initial-cluster") or self.initial_cluster not in defaults
+        return is_given and bool(self.initial_cluster)
+
+    @property
+    def client_urls(self) -> tuple[Url, ...]:
+        """The URLs that are advertised to clients, and those that the member listens on."""
+        return (*self.advertise_client_urls, *self.listen_client_urls)
+
+    @property
     def has_console(self) -> bool:
         """Whether the web console is served. Without `--enable-console`, only this machine gets it."""
         if self.enable_console or self.is_set("enable-console"):

@@ -97,6 +97,10 @@ def load(
     if values.pop(VERSION, False):
         raise VersionRequested
     values.pop(CHECK_CONFIG, None)
+    if "join-password" in values:
+        raise ConfigError(
+            "other users could read --join-password; use --join-password-file or ETCD_JOIN_PASSWORD"
+        )
     path = values.get(CONFIG_FILE) or variable_text(CONFIG_FILE, environment, messages)
     if path:
         ignored = [f"--{name}" for name in values if name in FLAGS]

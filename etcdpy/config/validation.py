@@ -85,6 +85,7 @@ def check(config: Config) -> None:
         raise ConfigError('v2 proxy is deprecated, and --discovery-fallback can\'t be configured as "proxy"')
     _check_urls(config)
     _check_bootstrap_choice(config)
+    _check_join(config)
     _check_timing(config)
     if not config.advertise_client_urls:
         raise UnsetAdvertiseClientUrls
@@ -192,6 +193,17 @@ def _check_bootstrap_choice(config: Config) -> None:
         raise ConfigError("both --discovery-token and --discovery-endpoints must be set")
     if not all(config.discovery_endpoints):
         raise ConfigError("--discovery-endpoints must not contain empty endpoints")
+
+
+def _check_join(config: Config) -> None:
+    if config.join and (config.discovery_endpoints or config.discovery_srv or config.discovery):
+        raise ConfigError("--join cannot be combined with discovery")
+    if ":" in config.join_user:
+        raise ConfigError("--join-user takes only a name; use --join-password-file or ETCD_JOIN_PASSWORD")
+    if config.join_password and config.join_password_file:
+        raise ConfigError("ETCD_JOIN_PASSWORD and --join-password-file are both set; set only one of them")
+    if bool(config.join_cert) != bool(config.join_key):
+        raise ConfigError("--join-cert and --join-key must both be set")
 
 
 def _check_timing(config: Config) -> None:

@@ -233,6 +233,18 @@ URLS: ValueType[tuple[Url, ...]] = ValueType(
 )
 
 
+def parse_join_urls(text: str) -> tuple[Url, ...]:
+    """Parse URLs and refuse credentials in them, which other URLs drop silently."""
+    if any("@" in one and not one.strip().startswith("unix") for one in text.split(",")):
+        raise BadValue("URLs must not contain credentials; use --join-password-file or ETCD_JOIN_PASSWORD")
+    return parse_url_list(text)
+
+
+JOIN_URLS: ValueType[tuple[Url, ...]] = ValueType(
+    "string", parse_join_urls, lambda value: parse_join_urls(load_string(value)), ",".join
+)
+
+
 def path(default: T) -> ValueType[Path | T]:
     """Create the type of a path, for which an empty text means `default`."""
 

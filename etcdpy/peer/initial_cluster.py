@@ -38,7 +38,7 @@ from etcdpy.peer.srv_discovery import DnsResolver, find_by_srv
 from etcdpy.proto.version import ETCD_VERSION
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
     from etcdpy.cluster import Member
     from etcdpy.config.settings import Config
@@ -126,27 +126,26 @@ async def _join(config: Config, client: HttpClient, urls: dict[str, list[str]], 
     cluster = await asyncio.to_thread(
         join_cluster, urls, config.name, running.cluster_id, running.members, resolve_url
     )
-    await _check_versions(client, cluster, log)
+    if not await is_version_reported(client, cluster.others, log):
+        raise BootstrapError("incompatible with current running cluster")
     if sum(member.is_learner for member in running.members) > config.max_learners:
         raise BootstrapError("membership: too many learner members in cluster")
     return cluster
 
 
-async def _check_versions(client: HttpClient, cluster: Cluster, log: Logger) -> None:
-    """Check that we support the cluster version. At least one member has to report it.
+async def is_version_reported(client: HttpClient, others: Sequence[Member], log: Logger) -> bool:
+    """Return whether one of these members reports the cluster version.
 
     Raises:
-        BootstrapError: if not.
+        BootstrapError: we do not support that version.
     """
     local = Version.parse(ETCD_VERSION).without_patch
     lowest = MIN_CLUSTER_VERSION
-    if await _is_downgrading(client, cluster):
+    if await _is_downgrading(client, others):
         lowest = local = Version(local.major, local.minor + 1)
-    responses = await asyncio.gather(
-        *(fetch_version_fields(client, member.peer_urls) for member in cluster.others)
-    )
+    responses = await asyncio.gather(*(fetch_version_fields(client, member.peer_urls) for member in others))
     is_reported = False
-    for member, fields in zip(cluster.others, responses, strict=True):
+    for member, fields in zip(others, responses, strict=True):
         version = None if fields is None else parse_version(fields.get("etcdcluster"))
         if version is None:
             continue
@@ -154,12 +153,11 @@ async def _check_versions(client: HttpClient, cluster: Cluster, log: Logger) -> 
         if not lowest <= version.without_patch <= local:
             log.warn("unsupported cluster version", peer=f"{member.id:x}", version=str(version))
             raise BootstrapError("incompatible with current running cluster")
-    if not is_reported:
-        raise BootstrapError("incompatible with current running cluster")
+    return is_reported
 
 
-async def _is_downgrading(client: HttpClient, cluster: Cluster) -> bool:
-    for member in cluster.others:
+async def _is_downgrading(client: HttpClient, others: Sequence[Member]) -> bool:
+    for member in others:
         for url in member.peer_urls:
             response = await _get(client, url, "/downgrade/enabled", NEW_CLUSTER_TIMEOUT_S)
             if response is not None and response[1] in (b"true", b"false"):

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from etcdpy.backend import BackendError
+from etcdpy.cluster.founding import FOUNDING_PATH
 from etcdpy.http1.http1_request import Http1Request
 from etcdpy.http1.limits import HttpLimits
 from etcdpy.http1.messages import BodyError, Response
@@ -76,6 +77,7 @@ class PeerListener:
             "/leases/internal": ("POST", self._leases_internal),
             renewal_batches.PATH: ("POST", self._renewal_batch),
             SPACE_PATH: ("GET", self._space),
+            FOUNDING_PATH: ("GET", self._founding),
             "/downgrade/enabled": ("GET", self._downgrade_enabled),
             "/version": ("GET", self._version),
         }
@@ -210,6 +212,9 @@ class PeerListener:
 
     async def _version(self, request: Request) -> Response | None:
         return Response(200, self._local_member.version_json(), JSON)
+
+    async def _founding(self, request: Request) -> Response | None:
+        return Response(200, self._local_member.founding_json(), JSON)
 
     async def _space(self, request: Request) -> Response | None:
         if request.headers.get(CLUSTER_ID, "").lower() != f"{self._local_member.cluster_id:x}":

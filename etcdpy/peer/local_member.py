@@ -85,6 +85,9 @@ class LocalMember(LeaderHandlers, Protocol):
     def version_json(self) -> bytes:
         """Return the body of GET /version."""
 
+    def founding_json(self) -> bytes:
+        """Return the body of GET /etcdpy/founding."""
+
     def space_json(self) -> bytes:
         """Return the body of GET /etcdpy/space."""
 

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from etcdpy.cluster import Member as ClusterMember
     from etcdpy.cluster import Url
     from etcdpy.config.settings import Config
+    from etcdpy.http1.server import HttpServer
     from etcdpy.logs.logger import Logger
     from etcdpy.peer.local_member import LocalMember
     from etcdpy.peer.tls import PeerTls
@@ -71,24 +72,14 @@ class PeerPort:
         Raises:
             OSError: an address cannot be bound.
         """
+        config = self._member.config
         for url in urls:
-            options: dict[str, Any] = {"backlog": BACKLOG}
-            factory: Any = self._listener.server
-            if url.is_secure:
-                assert self._tls is not None, f"{url} without TLS files was not refused"
-                factory = self._tls.accepting(factory, HANDSHAKE_TIMEOUT_S)
-            elif self._member.config.peer_cert_file or self._member.config.peer_client_cert_auth:
+            if not url.is_secure and (config.peer_cert_file or config.peer_client_cert_auth):
                 # Allowed, because the files may be meant for outgoing connections only.
                 self._log.warn(
                     "peer URL uses HTTP; peer certificate and client authentication are ignored", url=str(url)
                 )
-            if url.is_unix:
-                server = await self._loop.create_unix_server(
-                    factory, url.address, start_serving=False, **options
-                )
-            else:
-                server = await bind_url(factory, url, self._member.config, **options)
-            self._servers.append(server)
+            self._servers.append(await bind_peer_url(url, self._listener.server, config, self._tls))
 
     async def start(self, others: Sequence[ClusterMember]) -> None:
         """Accept connections, and connect to the members of the cluster and to `others`."""
@@ -145,6 +136,18 @@ class PeerPort:
         await self._listener.server.close(STREAMS_CLOSE_TIMEOUT_S)
         for server in self._servers:
             await server.wait_closed()
+
+
+async def bind_peer_url(url: Url, http: HttpServer, config: Config, tls: PeerTls | None) -> asyncio.Server:
+    """Return a listener that does not accept connections yet. Raises OSError."""
+    factory: Any = http
+    if url.is_secure:
+        assert tls is not None, f"{url} without TLS files was not refused"
+        factory = tls.accepting(http, HANDSHAKE_TIMEOUT_S)
+    if url.is_unix:
+        loop = asyncio.get_running_loop()
+        return await loop.create_unix_server(factory, url.address, start_serving=False, backlog=BACKLOG)
+    return await bind_url(factory, url, config, backlog=BACKLOG)
 
 
 def local_address_of(config: Config) -> str | None:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Protocol
 from google.protobuf.message import DecodeError
 
 from etcdpy.auth import NO_USER, AuthError
+from etcdpy.cluster.founding import FoundingReport, Stage
 from etcdpy.cluster.membership import MemberNotFound, MemberNotLearner
 from etcdpy.lease import LeaseNotFound
 from etcdpy.logs.logger import error_text
@@ -24,6 +25,7 @@ from etcdpy.server import renewal_batches
 from etcdpy.server.errors import LearnerNotReady, PermanentlyRemoved
 from etcdpy.server.membership_changes import NOT_READY
 from etcdpy.server.report.status import versions_json
+from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -121,6 +123,18 @@ class PeerApi:
     def version_json(self) -> bytes:
         """Return the body of GET /version."""
         return versions_json(self.member.state)
+
+    def founding_json(self) -> bytes:
+        """Return the body of GET /etcdpy/founding."""
+        member, node = self.member, self.member.node
+        # A member that was restored from a backup has the term and the index of a founder, but a snapshot.
+        is_unused = (
+            node.term == BOOTSTRAP_TERM
+            and node.first_index == 1
+            and node.last_index == len(member.state.membership)
+        )
+        stage = Stage.FOUNDED if is_unused else Stage.HISTORY
+        return FoundingReport(stage, self.cluster_id, self.member_id, member.config.client_urls).encode()
 
     def space_json(self) -> bytes:
         """Return the body of GET /etcdpy/space."""

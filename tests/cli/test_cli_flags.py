@@ -19,6 +19,12 @@ from etcdpy.config.value_types import ConfigError
 from tests.conftest import ROOT
 
 VALUES = {
+    "join": "http://a:2379,http://b:2379",
+    "join-user": "admin",
+    "join-password-file": "password",
+    "join-cacert": "ca.pem",
+    "join-cert": "root.pem",
+    "join-key": "root.key",
     "name": "x",
     "data-dir": "x",
     "wal-dir": "x",
@@ -157,8 +163,6 @@ GATES = (
 )
 INEFFECTIVE = {
     "backend-bbolt-freelist-type": "the backend is LMDB, which has only one type of freelist",
-    "client-cert-file": "the gateway runs in the same process and opens no connection",
-    "client-key-file": "the gateway runs in the same process and opens no connection",
     "discovery-fallback": "the only other value is refused",
     "discovery-proxy": "v2 discovery is not supported",
     "socket-reuse-address": "asyncio sets it on every listener, as Go does",
@@ -179,7 +183,7 @@ READ_BY_CONFIG = {
 
 
 def test_lists_contain_all_flags() -> None:
-    assert set(VALUES) | {"enable-v2"} == set(FLAGS)
+    assert set(VALUES) | {"enable-v2", "join-password"} == set(FLAGS)
     assert set(all_names()) >= {*VALUES, *OLD, *(f"experimental-{name}" for name in (*EXPERIMENTAL, *GATES))}
     assert (set(OLD), {f"experimental-{name}" for name in GATES}) == (set(IGNORED), set(GATED))
     assert set(EXPERIMENTAL) == set(RENAMED)
@@ -212,7 +216,7 @@ def test_flag_is_used_or_refused_or_known_to_be_ineffective(name: str) -> None:
 PACKAGE = Path(ROOT) / "etcdpy"
 SOURCES = {
     path: path.read_text()
-    for name in ("server", "logs", "rpc", "peer", "tls", "cluster", "auth", "tracing")
+    for name in ("server", "logs", "rpc", "peer", "tls", "cluster", "auth", "tracing", "join", "http1")
     for path in (PACKAGE / name).rglob("*.py")
     if path.name != "startup_settings.py"
 } | {path: path.read_text() for path in (PACKAGE / "embed.py", PACKAGE / "cli.py")}

@@ -196,7 +196,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     is_new = not wal.exists(where.wal_dir, files=files)
     if is_new:
         assert cluster is not None, f"no data in {where.wal_dir}, and no cluster to found or join"
-        _check_no_database(where, databases)
+        check_no_database(where, databases)
         _create_wal(where, cluster, files, limits, is_founder=not config.is_joining)
     snapshot_files = wal.SnapshotFiles(where.snap_dir, files=files)
     snapshot_files.remove_temporary_files()
@@ -258,7 +258,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     return MemberParts(identity, node, state, storage, is_new)
 
 
-def _check_no_database(where: Layout, databases: Databases) -> None:
+def check_no_database(where: Layout, databases: Databases) -> None:
     """Refuse a database without a log. The entries of a new log would count as applied in it."""
     if databases.is_empty:
         return

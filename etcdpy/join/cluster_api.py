@@ -1,0 +1,203 @@
+"""Lists and changes the members through the client ports of a cluster, with the credentials of `--join`."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from etcdpy.client import AsyncClient, Tls, rpcs
+from etcdpy.client.errors import AuthFailed, DeadlineExceeded, EtcdError, PermissionDenied, Unavailable
+from etcdpy.client.retry import is_token_refused
+from etcdpy.cluster import Member
+from etcdpy.cluster.urls import BadUrl, Url
+from etcdpy.config.value_types import ConfigError
+from etcdpy.http1.listening import is_wildcard
+from etcdpy.join.decision import View
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.text_input import decode_password
+from etcdpy.tls.files import read_authorities, read_key_pair
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from etcdpy.config.settings import Config
+
+CONNECT_TIMEOUT_S = 2.0
+LIST_TIMEOUT_S = 3.0
+CHANGE_TIMEOUT_S = 5.0
+ROOT = "root"
+TEXT_USER_NOT_FOUND = "etcdserver: user name not found"
+
+
+@dataclass(frozen=True, slots=True)
+class Listing:
+    """The result of MemberList at one URL: a view and the id of the member there, or an error."""
+
+    url: str
+    view: View | None = None
+    member_id: int = 0
+    error: EtcdError | OSError | None = None
+
+    @property
+    def is_answered(self) -> bool:
+        """Whether a server has responded, if only with an error."""
+        return not isinstance(self.error, OSError | Unavailable | DeadlineExceeded)
+
+
+class ClusterApi:
+    """A client for the Cluster service. The constructor raises ConfigError if a file cannot be read.
+
+    Args:
+        root_password: used if the settings contain no password.
+    """
+
+    def __init__(self, config: Config, root_password: str = "") -> None:
+        self.join_urls = config.join
+        password = _read_password(config) or (root_password if config.join_user in ("", ROOT) else "")
+        if config.join_user and not password:
+            raise ConfigError("--join-user needs --join-password-file or ETCD_JOIN_PASSWORD")
+        self._client = AsyncClient(
+            config.join,
+            user=(config.join_user or ROOT) if password else None,
+            password=password or None,
+            tls=_tls(config) if any(url.is_secure for url in config.join) else None,
+        )
+        self._connected: set[str] = set()
+        self._changes = 0
+
+    def usable_urls(self, members: Iterable[Member]) -> list[Url]:
+        """Return the client URLs of members, except those that should not get our credentials.
+
+        These are URLs without TLS if `--join` uses it, and those that mean another machine to their member.
+        """
+        needs_tls = any(url.is_secure for url in self.join_urls)
+        is_one_machine = all(url.is_local for url in self.join_urls)
+        return [
+            url
+            for member in members
+            for url in valid_urls(member.client_urls)
+            if url.is_secure == needs_tls
+            and not is_wildcard(url.host)
+            and (is_one_machine or not url.is_local)
+        ]
+
+    async def list_members(self, urls: Iterable[Url]) -> list[Listing]:
+        """Request the members at all URLs at once. The lists need no quorum and may be out of date."""
+        return await asyncio.gather(*map(self._list_at, dict.fromkeys(urls)))
+
+    async def _list_at(self, url: Url) -> Listing:
+        try:
+            if url not in self._connected:
+                await _connect(url)
+                self._connected.add(url)
+            response = await self._client.call(
+                rpcs.MEMBER_LIST, pb.MemberListRequest(), endpoint=url, timeout=LIST_TIMEOUT_S
+            )
+        except (EtcdError, OSError) as error:
+            self._connected.discard(url)
+            return Listing(url, error=error)
+        members = (
+            Member(one.ID, tuple(one.peerURLs), one.name, tuple(one.clientURLs), one.isLearner)
+            for one in response.members
+        )
+        view = View(response.header.cluster_id, tuple(sorted(members, key=lambda member: member.id)))
+        return Listing(url, view, response.header.member_id)
+
+    def client_for(self, cluster_id: int, listings: Sequence[Listing]) -> AsyncClient:
+        """Return a client for one change, at a URL that has just answered for this cluster.
+
+        The URLs take turns, because a member that lists the others may be cut off from them.
+
+        Raises:
+            EtcdError: there is no such URL.
+        """
+        urls = [one.url for one in listings if one.view is not None and one.view.cluster_id == cluster_id]
+        if not urls:
+            denial = next((one.error for one in listings if is_denial(one.error)), None)
+            raise denial or Unavailable(
+                f"no client URL of the cluster answers: {describe_failures(listings)}"
+            )
+        self._changes += 1
+        return self._client.at(urls[self._changes % len(urls)]).within(CHANGE_TIMEOUT_S)
+
+    async def close(self) -> None:
+        await self._client.close()
+
+
+def is_denial(error: Exception | None) -> bool:
+    """Return whether an error means that the credentials are missing, wrong, or not those of an admin."""
+    if not isinstance(error, EtcdError):
+        return False
+    is_unknown_user = error.text == TEXT_USER_NOT_FOUND  # the common name of the certificate
+    return isinstance(error, AuthFailed | PermissionDenied) or is_token_refused(error) or is_unknown_user
+
+
+def describe_denial(error: Exception) -> str:
+    return (
+        f"the cluster refuses the credentials of --join ({error}): it needs a user with the role root, from "
+        "--join-user with --join-password-file or ETCD_JOIN_PASSWORD, or from --join-cert"
+    )
+
+
+def describe_failures(listings: Iterable[Listing]) -> str:
+    return "; ".join(f"{one.url}: {one.error}" for one in listings if one.error is not None)
+
+
+def valid_urls(texts: Iterable[str]) -> list[Url]:
+    """Parse URLs that another member has reported, and leave out the invalid ones."""
+    urls = []
+    for text in texts:
+        try:
+            urls.append(Url.parse(text))
+        except BadUrl:
+            continue
+    return urls
+
+
+async def _connect(url: Url) -> None:
+    """Raise OSError if nothing listens at a URL. The client would try again until its timeout."""
+    opening = (
+        asyncio.open_unix_connection(url.address)
+        if url.is_unix
+        else asyncio.open_connection(url.host, url.port)
+    )
+    try:
+        _, writer = await asyncio.wait_for(opening, CONNECT_TIMEOUT_S)
+    except TimeoutError:
+        raise TimeoutError(f"no connection within {CONNECT_TIMEOUT_S:g} s") from None
+    writer.close()
+
+
+def _read_password(config: Config) -> str:
+    if not config.join_password_file:
+        return config.join_password
+    try:
+        password = decode_password(Path(config.join_password_file).read_bytes())
+    except OSError as error:
+        raise ConfigError(f"--join-password-file: {config.join_password_file}: {error.strerror}") from error
+    except UnicodeDecodeError:
+        raise ConfigError(f"--join-password-file: {config.join_password_file} is not UTF-8") from None
+    if not password:
+        raise ConfigError(f"--join-password-file: {config.join_password_file} is empty")
+    return password
+
+
+def _tls(config: Config) -> Tls:
+    """Return the TLS settings of `--join`. The defaults are the files of the member's own client port."""
+    pairs = (
+        (config.join_cert, config.join_key),
+        (config.client_cert_file, config.client_key_file),
+        (config.cert_file, config.key_file),
+    )
+    cert, key = next((pair for pair in pairs if pair[0]), (None, None))
+    ca = config.join_cacert or config.trusted_ca_file or None
+    try:
+        if ca:
+            read_authorities(ca)
+        if cert and key:
+            read_key_pair(cert, key)
+    except OSError as error:
+        raise ConfigError(f"--join cannot use its TLS files: {error}") from error
+    return Tls(ca=ca, cert=cert, key=key)

@@ -1,0 +1,281 @@
+"""Chooses the next step of a member without data, as a pure function of what it has seen.
+
+Silence never permits a step: a member that does not answer may be running, and may have the only copy of the
+data. Three steps can do harm, and each needs evidence:
+
+- Founding. The ids of founders follow from the flags, so a founder that has lost its data would return with
+  its vote and its log forgotten. All other founders must report that nothing has happened yet.
+- Removing. All other voters must be healthy, and each of them must be dialling this process in search of the
+  old member. They do that only while they have no connection to it, and only if its URL leads here.
+- Adopting the id of a voter that has not started. It may have voted before it could publish its URLs. That is
+  harmless if all other voters follow a leader and have applied what is committed, or if there is only one
+  other voter, without which nothing is decided.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
+
+from etcdpy.cluster.bootstrap import Cluster
+from etcdpy.cluster.founding import Stage
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from etcdpy.cluster import Member
+    from etcdpy.cluster.founding import FoundingReport
+
+
+@dataclass(frozen=True, slots=True)
+class Applicant:
+    """The settings of the member without data. `founding` is the cluster that it may found."""
+
+    name: str
+    peer_urls: tuple[str, ...]
+    learners_max: int = 1
+    founding: Cluster | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class View:
+    """A list of the members, sorted by id, as one of them has reported it."""
+
+    cluster_id: int
+    members: tuple[Member, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Dial:
+    """A member's attempt to open a raft stream to the member `target` at our peer port."""
+
+    cluster_id: int
+    caller: int
+    target: int
+
+
+@dataclass(frozen=True, slots=True)
+class Seen:
+    """The results of one survey.
+
+    Attributes:
+        reports: by member id, of the other founders and voters that have answered on their peer ports.
+        views: the lists of members from `--join` and from peer ports. They may be out of date.
+        confirmed: by member id, the lists of the voters that have just confirmed a read with a quorum.
+        dials: those of the last seconds.
+        has_listened: whether the peer port has been open long enough for running members to dial it.
+        foreign_urls: the URLs of `--join` that belong to none of the founders that have answered.
+        occupied_url: a URL of this member, or of the one that it would replace, at which another one answers.
+        failure: why URLs of `--join` have given no list of members.
+        is_denied: whether the reason is that the cluster refuses our credentials.
+    """
+
+    reports: Mapping[int, FoundingReport] = field(default_factory=dict)
+    views: tuple[View, ...] = ()
+    confirmed: Mapping[int, View] = field(default_factory=dict)
+    dials: frozenset[Dial] = frozenset()
+    has_listened: bool = True
+    foreign_urls: tuple[str, ...] = ()
+    occupied_url: str = ""
+    failure: str = ""
+    is_denied: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """Start as a founder of this cluster."""
+
+    cluster: Cluster
+
+
+@dataclass(frozen=True, slots=True)
+class Adopt:
+    """Start with an empty log as `cluster.local`, a member that has not started."""
+
+    cluster: Cluster
+
+
+@dataclass(frozen=True, slots=True)
+class Add:
+    """Add a learner with our peer URLs."""
+
+    view: View
+
+
+@dataclass(frozen=True, slots=True)
+class Remove:
+    """Remove the member that has lost its data."""
+
+    view: View
+    member: Member
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """Do nothing and look again."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Refuse:
+    """End with an error, because the settings contradict the cluster."""
+
+    reason: str
+
+
+Step = Found | Adopt | Add | Remove | Wait | Refuse
+
+
+def decide(applicant: Applicant, seen: Seen) -> Step:
+    """Return the next step."""
+    views = {*seen.views, *seen.confirmed.values()}
+    if not views:
+        return _without_cluster(applicant, seen)
+    cluster_ids = sorted({view.cluster_id for view in views})
+    if len(cluster_ids) > 1:
+        listed = " and ".join(f"{one:x}" for one in cluster_ids)
+        return Refuse(f"--join and --initial-cluster lead to different clusters: {listed}")
+    view, *differing = set(seen.confirmed.values()) or views
+    if differing:
+        return Wait("the members report different lists of members")
+    own = next((one for one in view.members if set(one.peer_urls) == set(applicant.peer_urls)), None)
+    conflict = _find_conflict(applicant, view, own)
+    if not seen.confirmed and (conflict or not _is_second_voter(view, own)):
+        return Wait(
+            f"cluster {view.cluster_id:x} has no quorum, or its peer ports cannot be reached from here"
+        )
+    if conflict:
+        return Refuse(conflict)
+    if seen.occupied_url:
+        return Wait(f"another process answers at {seen.occupied_url}; a running member is not replaced")
+    if own is None:
+        return _wait_for_place(applicant, view, None) or Add(view)
+    if own.client_urls:
+        return _replace(applicant, seen, view, own)
+    return _adopt(applicant, seen, view, own)
+
+
+def _without_cluster(applicant: Applicant, seen: Seen) -> Step:
+    if seen.is_denied:
+        return Refuse(seen.failure)
+    if applicant.founding is None:
+        return Wait(f"no member answers at the URLs of --join: {seen.failure}")
+    obstacle = _find_founding_obstacle(applicant.founding, seen)
+    return (
+        Wait(f"no cluster answers, and none is founded: {obstacle}")
+        if obstacle
+        else Found(applicant.founding)
+    )
+
+
+def _find_founding_obstacle(cluster: Cluster, seen: Seen) -> str:
+    """Return why the cluster must not be founded now, or an empty text."""
+    if silent := [one for one in cluster.others if one.id not in seen.reports]:
+        return f"no answer from {_names(silent)}"
+    for member in cluster.others:
+        report = seen.reports[member.id]
+        if report.stage is Stage.HISTORY:
+            return f"{_names([member])} belongs to an earlier cluster"
+        if (report.cluster_id, report.member_id) != (cluster.id, member.id):
+            return f"{_names([member])} has another --name, --initial-cluster or --initial-cluster-token"
+    if seen.occupied_url:
+        return f"another process answers at {seen.occupied_url}"
+    if seen.foreign_urls:
+        return (
+            f"--join has {', '.join(seen.foreign_urls)}, which is no client URL of a member in "
+            "--initial-cluster and may belong to a member with data"
+        )
+    founders = {(cluster.id, member.id) for member in cluster.others}
+    if strangers := sorted({(dial.cluster_id, dial.caller) for dial in seen.dials} - founders):
+        return "member {1:x} of the earlier cluster {0:x} calls this member".format(*strangers[0])
+    return "" if seen.has_listened else "members of an earlier cluster may still call"
+
+
+def _find_conflict(applicant: Applicant, view: View, own: Member | None) -> str:
+    """Return the error for a member that has only our name or only our peer URLs, or an empty text."""
+    for member in view.members:
+        urls = ",".join(member.peer_urls)
+        if member is own:
+            if member.name not in ("", applicant.name):
+                return (
+                    f'member {member.id:x} has the peer URL {urls}, but the name "{member.name}", not '
+                    f'"{applicant.name}": use its name to replace it, or another peer URL to join beside it'
+                )
+        elif member.name == applicant.name:
+            return (
+                f'member {member.id:x} has the name "{member.name}", but the peer URL {urls}, not '
+                f"{','.join(applicant.peer_urls)}: use another name, or remove that member"
+            )
+        elif not set(member.peer_urls).isdisjoint(applicant.peer_urls):
+            return (
+                f"member {member.id:x} has the peer URLs {urls}, which are only in part those of "
+                f"this member, {','.join(applicant.peer_urls)}"
+            )
+    return ""
+
+
+def _is_second_voter(view: View, own: Member | None) -> bool:
+    """Return whether we are the unstarted one of two voters. Such a cluster has no quorum before we start."""
+    if own is None or own.is_learner or own.client_urls:
+        return False
+    return len(_other_voters(view, own)) == 1
+
+
+def _replace(applicant: Applicant, seen: Seen, view: View, old: Member) -> Step:
+    voters = _other_voters(view, old)
+    return (
+        _wait_for_health(seen, voters)
+        or _wait_for_dials(seen, view, old, voters)
+        or _wait_for_place(applicant, view, old)
+        or Remove(view, old)
+    )
+
+
+def _adopt(applicant: Applicant, seen: Seen, view: View, own: Member) -> Step:
+    voters = _other_voters(view, own)
+    if own.is_learner:
+        voters = [one for one in voters if one.id in seen.confirmed]
+    elif not _is_second_voter(view, own):
+        # Otherwise two founders that have missed the founding would wait for each other.
+        voters = [one for one in voters if one.client_urls or not _is_empty(seen, one)]
+        if waiting := _wait_for_health(seen, voters):
+            return waiting
+    cluster = Cluster(view.cluster_id, view.members, replace(own, name=applicant.name))
+    return _wait_for_dials(seen, view, own, voters) or Adopt(cluster)
+
+
+def _wait_for_health(seen: Seen, voters: Iterable[Member]) -> Wait | None:
+    unhealthy = [one for one in voters if one.id not in seen.confirmed]
+    return Wait(f"all other voters must be healthy; waiting for {_names(unhealthy)}") if unhealthy else None
+
+
+def _wait_for_dials(seen: Seen, view: View, own: Member, voters: Iterable[Member]) -> Wait | None:
+    missing = [one for one in voters if Dial(view.cluster_id, one.id, own.id) not in seen.dials]
+    if not missing:
+        return None
+    return Wait(
+        f"no call from {_names(missing)} has arrived here: member {own.id:x} may be running elsewhere, or "
+        f"{','.join(own.peer_urls)} does not lead to this process"
+    )
+
+
+def _wait_for_place(applicant: Applicant, view: View, old: Member | None) -> Wait | None:
+    learners = [one for one in view.members if one.is_learner and one is not old]
+    if len(learners) < applicant.learners_max:
+        return None
+    return Wait(f"--max-learners={applicant.learners_max} is reached; learners: {_names(learners) or 'none'}")
+
+
+def _other_voters(view: View, own: Member) -> list[Member]:
+    return [one for one in view.members if not one.is_learner and one is not own]
+
+
+def _is_empty(seen: Seen, member: Member) -> bool:
+    return member.id in seen.reports and seen.reports[member.id].stage is Stage.EMPTY
+
+
+def _names(members: Iterable[Member]) -> str:
+    return ", ".join(
+        sorted(f"{one.name or format(one.id, 'x')} ({','.join(one.peer_urls)})" for one in members)
+    )

@@ -1,0 +1,36 @@
+"""The cluster that a member with `--join` may found. A voter with data imports only this module."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.cluster.bootstrap import BootstrapError, new_cluster
+from etcdpy.config.validation import check_initial_cluster
+from etcdpy.config.value_types import ConfigError
+
+if TYPE_CHECKING:
+    from etcdpy.cluster.bootstrap import Cluster
+    from etcdpy.config.settings import Config
+
+
+def founding_cluster(config: Config) -> Cluster | None:
+    """Return the new cluster of `--initial-cluster`, None if that is not given or does not list this member.
+
+    Raises:
+        BootstrapError, ConfigError: the flag is invalid.
+    """
+    if not config.has_initial_cluster or config.is_joining:
+        return None
+    urls_by_name = check_initial_cluster(config)
+    if config.name not in urls_by_name:
+        return None
+    return new_cluster(urls_by_name, config.initial_cluster_token, config.name)
+
+
+def is_founder(config: Config, member_id: int) -> bool:
+    """Return whether a member has the id of a founder. One that was added, or has replaced one, has not."""
+    try:
+        cluster = founding_cluster(config)
+    except (BootstrapError, ConfigError):
+        return False  # a member with data does not need a valid --initial-cluster
+    return cluster is not None and cluster.local.id == member_id

@@ -1,0 +1,175 @@
+"""Takes the steps that `decision` chooses until the member can start, and then has it promoted."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from contextlib import AsyncExitStack
+from typing import TYPE_CHECKING
+
+from etcdpy.client.errors import EtcdError
+from etcdpy.cluster.bootstrap import BootstrapError, check_advertised_urls
+from etcdpy.cluster.founding import FoundingReport, Stage
+from etcdpy.config.validation import check_initial_cluster
+from etcdpy.http1.client import HttpClient
+from etcdpy.join.cluster_api import ClusterApi, describe_denial, is_denial
+from etcdpy.join.decision import Add, Adopt, Applicant, Found, Refuse, Remove, Wait, decide
+from etcdpy.join.founding import founding_cluster
+from etcdpy.join.survey import Survey
+from etcdpy.join.waiting_port import WaitingPort
+from etcdpy.peer.initial_cluster import is_version_reported, resolve_url
+from etcdpy.peer.port import local_address_of
+
+if TYPE_CHECKING:
+    from etcdpy.cluster.bootstrap import Cluster
+    from etcdpy.config.settings import Config
+    from etcdpy.logs.logger import Logger
+    from etcdpy.peer.tls import PeerTls
+    from etcdpy.server.member import Member
+
+PAUSE_S_MIN, PAUSE_S_MAX = 0.05, 0.5
+REPEAT_LOG_S = 30.0
+
+
+async def find_place(config: Config, log: Logger, tls: PeerTls | None, root_password: str) -> Found | Adopt:
+    """Wait until a member without data can found a cluster or has an id in one.
+
+    Raises:
+        BootstrapError, ConfigError: the settings contradict each other or the cluster.
+        OSError: an address of the member cannot be bound.
+    """
+    applicant, listed = await _read_settings(config)
+    ids = (0, 0) if applicant.founding is None else (applicant.founding.id, applicant.founding.local.id)
+    port = WaitingPort(FoundingReport(Stage.EMPTY, *ids, config.client_urls, secrets.token_hex(16)), log, tls)
+    local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
+    async with AsyncExitStack() as stack:
+        api = ClusterApi(config, root_password)
+        stack.push_async_callback(api.close)
+        http = HttpClient(None if tls is None else tls.client_context, local_address)
+        stack.push_async_callback(http.close)
+        await stack.enter_async_context(port.serving(config))
+        return await _Steps(applicant, Survey(applicant, listed, api, http, port), api, http, log).run()
+
+
+async def promote(member: Member, log: Logger, root_password: str) -> None:
+    """Request the promotion of a running learner until it votes. An operator may also promote it.
+
+    Raises:
+        ConfigError: a file with credentials cannot be read.
+    """
+    waiting = _Waiting(log, "waiting for the promotion to a voter")
+    api = ClusterApi(member.config, root_password)
+    try:
+        while member.is_learner:
+            # The leader is preferred, because etcd before 3.7 forwards a promotion without the credentials.
+            leader = member.state.membership.get(member.leader_id)
+            listings = await api.list_members(api.usable_urls([leader] if leader else []))
+            if all(one.view is None for one in listings):
+                listings += await api.list_members(api.join_urls)
+            try:
+                await api.client_for(member.cluster_id, listings).member_promote(member.member_id)
+            except EtcdError as error:
+                if member.is_learner:
+                    await waiting.pause(describe_denial(error) if is_denial(error) else str(error))
+            else:
+                await asyncio.sleep(PAUSE_S_MIN)  # until this member has applied the change
+    finally:
+        await api.close()
+    log.info("promoted to a voter", local_member_id=f"{member.member_id:x}")
+
+
+async def _read_settings(config: Config) -> tuple[Applicant, list[tuple[str, ...]]]:
+    """Return the applicant, and the peer URLs of each other member in `--initial-cluster`."""
+    urls_by_name = check_initial_cluster(config) if config.has_initial_cluster else {}
+    peer_urls: tuple[str, ...] = config.initial_advertise_peer_urls
+    founding = founding_cluster(config)
+    if founding is not None:
+        await asyncio.to_thread(check_advertised_urls, peer_urls, urls_by_name, config.name, resolve_url)
+        peer_urls = founding.local.peer_urls
+    listed: list[tuple[str, ...]] = [urls for name, urls in urls_by_name.items() if name != config.name]
+    return Applicant(config.name, peer_urls, config.max_learners, founding), listed
+
+
+class _Steps:
+    """Looks, decides and acts, again and again. Each change is followed by a new look."""
+
+    def __init__(
+        self, applicant: Applicant, survey: Survey, api: ClusterApi, http: HttpClient, log: Logger
+    ) -> None:
+        self._applicant = applicant
+        self._survey = survey
+        self._api = api
+        self._http = http
+        self._log = log
+        self._waiting = _Waiting(log, "waiting to join a cluster")
+        self._is_compatible = False
+
+    async def run(self) -> Found | Adopt:
+        while True:
+            step = decide(self._applicant, await self._survey.look())
+            if isinstance(step, Refuse):
+                raise BootstrapError(step.reason)
+            if isinstance(step, Wait):
+                await self._waiting.pause(step.reason)
+            elif isinstance(step, Found):
+                self._log.info("founding a cluster; no initial member has a history", **_ids(step.cluster))
+                return step
+            elif not self._is_compatible:
+                await self._check_versions(step)
+            elif isinstance(step, Adopt):
+                self._log.info("joining the cluster", **_ids(step.cluster))
+                return step
+            else:
+                await self._change(step)
+
+    async def _check_versions(self, step: Adopt | Add | Remove) -> None:
+        """Check the cluster's version before anything is changed. A new cluster has none for a moment."""
+        members = step.cluster.members if isinstance(step, Adopt) else step.view.members
+        others = [one for one in members if set(one.peer_urls) != set(self._applicant.peer_urls)]
+        self._is_compatible = await is_version_reported(self._http, others, self._log)
+        if not self._is_compatible:
+            await self._waiting.pause("no member reports the version of the cluster")
+
+    async def _change(self, step: Add | Remove) -> None:
+        try:
+            client = self._api.client_for(step.view.cluster_id, self._survey.listings)
+            if isinstance(step, Remove):
+                await client.member_remove(step.member.id)
+                self._log.warn("removed the member that has lost its data", member_id=f"{step.member.id:x}")
+            else:
+                added = await client.member_add(self._applicant.peer_urls, learner=True)
+                self._log.info("added this member as a learner", member_id=f"{added.id:x}")
+        except EtcdError as error:
+            if is_denial(error):
+                raise BootstrapError(describe_denial(error)) from None
+            change = "remove the former member" if isinstance(step, Remove) else "add a learner"
+            await self._waiting.pause(f"the cluster does not {change} yet: {error}")
+        else:
+            self._waiting.reset()
+
+
+class _Waiting:
+    """Pauses between attempts, and logs the reason when it changes and from time to time."""
+
+    def __init__(self, log: Logger, message: str) -> None:
+        self._log = log
+        self._message = message
+        self._reason = ""
+        self._logged_at = 0.0
+        self._pause_s = PAUSE_S_MIN
+
+    def reset(self) -> None:
+        """Shorten the pause after progress."""
+        self._pause_s = PAUSE_S_MIN
+
+    async def pause(self, reason: str) -> None:
+        now = asyncio.get_running_loop().time()
+        if reason != self._reason or now - self._logged_at >= REPEAT_LOG_S:
+            self._log.warn(self._message, reason=reason)
+            self._reason, self._logged_at = reason, now
+        await asyncio.sleep(self._pause_s)
+        self._pause_s = min(1.25 * self._pause_s, PAUSE_S_MAX)
+
+
+def _ids(cluster: Cluster) -> dict[str, str]:
+    return {"cluster_id": f"{cluster.id:x}", "local_member_id": f"{cluster.local.id:x}"}

@@ -1,0 +1,190 @@
+"""Collects what a member without data can see of its cluster. It changes nothing.
+
+The client URLs of `--join` and the peer URLs of `--initial-cluster` lead to the members. Their health is read
+on the peer ports, which also answer without a quorum. GET /downgrade/enabled serves as the check, because
+every release of etcd and etcdpy confirms a linearizable read for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, NamedTuple
+
+from etcdpy.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
+from etcdpy.http1.name_lookups import find_addresses
+from etcdpy.join.cluster_api import describe_denial, describe_failures, is_denial, valid_urls
+from etcdpy.join.decision import Seen, View
+from etcdpy.peer.calls import try_urls
+from etcdpy.peer.initial_cluster import fetch_members
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from etcdpy.cluster import Member
+    from etcdpy.http1.client import HttpClient
+    from etcdpy.join.cluster_api import ClusterApi, Listing
+    from etcdpy.join.decision import Applicant
+    from etcdpy.join.waiting_port import WaitingPort
+
+    Urls = tuple[str, ...]
+
+PEER_TIMEOUT_S = 2.0
+
+
+class _Answer(NamedTuple):
+    """What a peer port has answered. `is_healthy` means that `view` was read after a confirmed read."""
+
+    report: FoundingReport | None = None
+    view: View | None = None
+    is_healthy: bool = False
+
+
+class Survey:
+    """Asks the members, once for each call of `look`.
+
+    Args:
+        listed: the peer URLs of each other member in `--initial-cluster`.
+
+    Attributes:
+        listings: the results at client URLs in the last survey.
+    """
+
+    def __init__(
+        self,
+        applicant: Applicant,
+        listed: Sequence[Urls],
+        api: ClusterApi,
+        http: HttpClient,
+        port: WaitingPort,
+    ) -> None:
+        self._applicant = applicant
+        self._listed = listed
+        self._api = api
+        self._http = http
+        self._port = port
+        self._known: list[Member] = []
+        self.listings: list[Listing] = []
+
+    async def look(self) -> Seen:
+        """Return what can be seen now."""
+        has_listened = self._port.has_listened
+        # Members that a survey has discovered have not been asked in it, so their absence would mislead.
+        while True:
+            asked = self._known
+            seen = await self._ask_all(asked, has_listened)
+            views = seen.confirmed.values() or seen.views
+            self._known = list({one: None for view in views for one in view.members}) or asked
+            if set(self._known) <= set(asked):
+                return seen
+
+    async def _ask_all(self, known: Sequence[Member], has_listened: bool) -> Seen:
+        own_urls = set(self._applicant.peer_urls)
+        voters = [one for one in known if not one.is_learner and own_urls.isdisjoint(one.peer_urls)]
+        peers = list(dict.fromkeys([*self._listed, *(one.peer_urls for one in voters)]))
+        self.listings, answers, taken = await asyncio.gather(
+            self._api.list_members([*self._api.join_urls, *self._api.usable_urls(known)]),
+            asyncio.gather(*map(self._ask_peer, peers)),
+            asyncio.gather(*map(self._is_taken, self._applicant.peer_urls)),
+        )
+        by_urls = dict(zip(peers, answers, strict=True))
+        founders = () if self._applicant.founding is None else self._applicant.founding.others
+        answered = {one.id: by_urls[one.peer_urls] for one in (*founders, *voters)}
+        reports = {id_: one.report for id_, one in answered.items() if one.report is not None}
+        joined = [one for one in self.listings if one.url in self._api.join_urls]
+        views = [one.view for one in joined] + [by_urls[urls].view for urls in self._listed]
+        occupied = [url for url, is_taken in zip(self._applicant.peer_urls, taken, strict=True) if is_taken]
+        occupied += self._running_at([one for one in known if set(one.peer_urls) == own_urls])
+        denial = next((one.error for one in joined if is_denial(one.error)), None)
+        return Seen(
+            reports=reports,
+            views=tuple(view for view in views if view is not None),
+            confirmed=_confirmed_views(voters, by_urls, {view.cluster_id for view in views if view}),
+            foreign_urls=await self._find_foreign_urls(reports),
+            dials=self._port.recent_dials(),
+            has_listened=has_listened,
+            occupied_url=occupied[0] if occupied else "",
+            failure=describe_failures(joined) if denial is None else describe_denial(denial),
+            is_denied=denial is not None,
+        )
+
+    async def _ask_peer(self, urls: Urls) -> _Answer:
+        report = await self._fetch_report(urls)
+        if report is None or report.stage is not Stage.HISTORY:
+            return _Answer(report)
+        is_healthy = await try_urls(
+            self._http,
+            urls,
+            lambda url: self._http.request("GET", url, "/downgrade/enabled", seconds=PEER_TIMEOUT_S),
+            lambda status, body: status == 200 and body.strip() in (b"true", b"false"),
+        )
+        running = await fetch_members(self._http, urls, PEER_TIMEOUT_S)
+        if running is None:
+            return _Answer(report)
+        members = tuple(sorted(running.members, key=lambda member: member.id))
+        return _Answer(report, View(running.cluster_id, members), bool(is_healthy))
+
+    async def _fetch_report(self, urls: Urls) -> FoundingReport | None:
+        return await try_urls(
+            self._http,
+            urls,
+            lambda url: self._http.request("GET", url, FOUNDING_PATH, seconds=PEER_TIMEOUT_S),
+            FoundingReport.from_response,
+        )
+
+    async def _is_taken(self, own_url: str) -> bool:
+        """Return whether another process answers at one of our peer URLs."""
+        report = await self._fetch_report((own_url,))
+        return report is not None and report.process != self._port.report.process
+
+    def _running_at(self, former: Sequence[Member]) -> list[str]:
+        """Return the client URLs of our former self at which it may still answer."""
+        urls, ids = self._api.usable_urls(former), {one.id for one in former}
+        return [
+            one.url
+            for one in self.listings
+            if one.member_id in ids
+            or (one.url in urls and one.error is not None and one.is_answered and not is_denial(one.error))
+        ]
+
+    async def _find_foreign_urls(self, reports: Mapping[int, FoundingReport]) -> Urls:
+        """Return the URLs of `--join` whose address and port are not those of a founder."""
+        cluster = self._applicant.founding
+        if cluster is None or any(one.id not in reports for one in cluster.others):
+            return tuple(self._api.join_urls)
+        served: set[tuple[str, int]] = set()
+        for member in cluster.members:
+            urls = valid_urls(reports.get(member.id, self._port.report).client_urls)
+            hosts = await _addresses(url.host for url in (*urls, *valid_urls(member.peer_urls)))
+            served |= {(host, url.port) for host in hosts for url in urls}
+        return tuple(
+            [
+                url
+                for url in self._api.join_urls
+                if served.isdisjoint((host, url.port) for host in await _addresses([url.host]))
+            ]
+        )
+
+
+def _confirmed_views(
+    voters: Iterable[Member], answers: Mapping[Urls, _Answer], cluster_ids: set[int]
+) -> dict[int, View]:
+    """Return the views of the healthy voters. Another member or cluster may have taken over a voter's URL."""
+    confirmed = {}
+    for voter in voters:
+        report, view, is_healthy = answers[voter.peer_urls]
+        if report is None or view is None or not is_healthy or view.cluster_id not in cluster_ids:
+            continue
+        if report.member_id in (0, voter.id) and any(one.id == voter.id for one in view.members):
+            confirmed[voter.id] = view
+    return confirmed
+
+
+async def _addresses(hosts: Iterable[str]) -> set[str]:
+    """Return the hosts together with their IP addresses."""
+    found = set(hosts)
+    for host in tuple(found):
+        try:
+            found.update(await find_addresses(host))
+        except (OSError, UnicodeError):
+            continue
+    return found

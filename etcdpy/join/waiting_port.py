@@ -1,0 +1,129 @@
+"""Holds the ports of a member that has no data yet, and serves its peer port until the member exists.
+
+Other founders read its report there. Any other request ends its connection, so that members treat this one as
+down. The raft streams that members try to open show who looks for a member at this address.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from etcdpy.cluster.founding import FOUNDING_PATH
+from etcdpy.http1.limits import HttpLimits
+from etcdpy.http1.listening import bind_url, close_listeners, start_listeners
+from etcdpy.http1.messages import Response
+from etcdpy.http1.responses import JSON
+from etcdpy.http1.server import HttpServer
+from etcdpy.join.decision import Dial
+from etcdpy.peer.headers import CLUSTER_ID, RAFT_TO, SERVER_FROM, parse_id
+from etcdpy.peer.port import STREAMS_CLOSE_TIMEOUT_S, bind_peer_url
+from etcdpy.server.descriptors import peer_connections_max
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from etcdpy.cluster import Url
+    from etcdpy.cluster.founding import FoundingReport
+    from etcdpy.config.settings import Config
+    from etcdpy.http1.messages import Request
+    from etcdpy.logs.logger import Logger
+    from etcdpy.peer.tls import PeerTls
+
+# Members repeat a failed dial every 100 ms.
+LISTEN_S = 1.0
+DIAL_AGE_S_MAX = 2.0
+# Each other member causes one entry.
+DIALS_MAX = 1024
+
+
+class WaitingPort:
+    """The peer port of a member without data."""
+
+    def __init__(self, report: FoundingReport, log: Logger, tls: PeerTls | None) -> None:
+        self.report = report
+        self._log = log
+        self._tls = tls
+        self._loop = asyncio.get_running_loop()
+        self._http = HttpServer(
+            self._handle, self._log_error, HttpLimits(connections_max=peer_connections_max())
+        )
+        self._dialled_at: dict[Dial, float] = {}
+        self._opened_at = self._loop.time()
+
+    @asynccontextmanager
+    async def serving(self, config: Config) -> AsyncIterator[None]:
+        """Bind all addresses of the member and serve the peer port.
+
+        `--socket-reuse-port` is ignored, because the addresses of a running member must be refused.
+
+        Raises:
+            OSError: an address is in use, or cannot be bound.
+        """
+        config = replace(config, socket_reuse_port=False)
+        client_urls = (
+            *config.listen_client_urls,
+            *config.listen_client_http_urls,
+            *config.listen_metrics_urls,
+        )
+        for url in (*config.listen_peer_urls, *client_urls):
+            await _check_socket_file(url)
+        servers: list[asyncio.Server] = []
+        try:
+            for url in config.listen_peer_urls:
+                servers.append(await bind_peer_url(url, self._http, config, self._tls))  # noqa: PERF401 (closed below)
+            await start_listeners(servers)
+            self._opened_at = self._loop.time()
+            for url in {url.address: url for url in client_urls if not url.is_unix}.values():
+                servers.append(await bind_url(asyncio.Protocol, url, config))  # noqa: PERF401
+            yield
+        finally:
+            await close_listeners(servers)
+            if self._tls is not None:
+                await self._tls.cancel_handshakes()
+            await self._http.close(STREAMS_CLOSE_TIMEOUT_S)
+
+    @property
+    def has_listened(self) -> bool:
+        """Whether the port has been open long enough for running members to dial it."""
+        return self._loop.time() - self._opened_at >= LISTEN_S
+
+    def recent_dials(self) -> frozenset[Dial]:
+        """Return the dials of the last seconds. Also closes connections that have timed out."""
+        now = self._loop.time()
+        self._http.tick(now)
+        self._dialled_at = {dial: at for dial, at in self._dialled_at.items() if now - at <= DIAL_AGE_S_MAX}
+        return frozenset(self._dialled_at)
+
+    async def _handle(self, request: Request) -> Response | None:
+        assert request.transport is not None, "a request without a connection"
+        if self._tls is not None and not await self._tls.is_address_allowed(request.transport):
+            request.abort()
+            return None
+        if request.path == FOUNDING_PATH:
+            return Response(200, self.report.encode(), JSON)
+        if request.path.startswith("/raft/stream/") and len(self._dialled_at) < DIALS_MAX:
+            ids = (
+                parse_id(request.headers.get(name, "")) or 0 for name in (CLUSTER_ID, SERVER_FROM, RAFT_TO)
+            )
+            self._dialled_at[Dial(*ids)] = self._loop.time()
+        request.abort()
+        return None
+
+    def _log_error(self, error: Exception) -> None:
+        self._log.error("failed to handle a request of a peer", error=repr(error))
+
+
+async def _check_socket_file(url: Url) -> None:
+    """Raise OSError if a process listens at a unix socket. Binding would just replace its file."""
+    if not url.is_unix:
+        return
+    try:
+        _, writer = await asyncio.open_unix_connection(url.address)
+    except OSError:
+        return
+    writer.close()
+    raise OSError(errno.EADDRINUSE, f"{url}: address already in use")

@@ -1,0 +1,212 @@
+"""The decision of a member without data: named cases, and the rules of safety over all combinations."""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+
+from etcdpy.cluster import Member
+from etcdpy.cluster.bootstrap import Cluster
+from etcdpy.cluster.founding import FoundingReport, Stage
+from etcdpy.join.decision import Add, Adopt, Applicant, Dial, Found, Refuse, Remove, Seen, View, Wait, decide
+
+CLUSTER = 0xC1
+
+
+def member(number, **changes):
+    started = Member(number, (f"http://m{number}:2380",), f"m{number}", (f"http://m{number}:2379",))
+    return replace(started, **changes)
+
+
+def unstarted(number, **changes):
+    return member(number, **{"name": "", "client_urls": (), **changes})
+
+
+def report(stage, number, cluster_id=CLUSTER):
+    return FoundingReport(stage, cluster_id, number)
+
+
+def dials(*callers):
+    return frozenset(Dial(CLUSTER, caller, 1) for caller in callers)
+
+
+def running(*members, healthy=(2, 3), **changes):
+    """Return what member 1 sees of a cluster whose healthy members look for it."""
+    view = View(CLUSTER, members)
+    return replace(
+        Seen(views=(view,), confirmed=dict.fromkeys(healthy, view), dials=dials(*healthy)), **changes
+    )
+
+
+def founders(second, third, **changes):
+    return Seen(reports={number: one for number, one in ((2, second), (3, third)) if one}, **changes)
+
+
+M1, M2, M3 = member(1), member(2), member(3)
+JOINER = Applicant("m1", M1.peer_urls)
+FOUNDER = replace(JOINER, founding=Cluster(CLUSTER, (M1, M2, M3), M1))
+EMPTY_2, EMPTY_3 = report(Stage.EMPTY, 2), report(Stage.EMPTY, 3)
+LEARNER = member(9, is_learner=True)
+OTHER_LIST = View(CLUSTER, (M2, M3))
+
+CASES = {
+    "all founders are empty": (founders(EMPTY_2, EMPTY_3), Found, ""),
+    "one has founded already": (founders(report(Stage.FOUNDED, 2), EMPTY_3, dials=dials(2)), Found, ""),
+    "a founder is silent": (founders(EMPTY_2, None), Wait, "no answer from m3 (http://m3:2380)"),
+    "a survivor": (founders(EMPTY_2, report(Stage.HISTORY, 3)), Wait, "m3:2380) belongs to an earlier"),
+    "another token": (founders(EMPTY_2, report(Stage.EMPTY, 3, 7)), Wait, "--initial-cluster-token"),
+    "two URLs of one process": (founders(EMPTY_2, EMPTY_2), Wait, "has another --name"),
+    "our URL is taken": (founders(EMPTY_2, EMPTY_3, occupied_url="u"), Wait, "answers at u"),
+    "a silent URL of --join": (founders(EMPTY_2, EMPTY_3, foreign_urls=("u",)), Wait, "--join has u"),
+    "a later member calls": (founders(EMPTY_2, EMPTY_3, dials=dials(4)), Wait, "member 4 of the earlier"),
+    "it may still call": (founders(EMPTY_2, EMPTY_3, has_listened=False), Wait, "may still call"),
+    "wrong credentials": (Seen(failure="refused", is_denied=True), Refuse, "refused"),
+    "two clusters": (Seen(views=(OTHER_LIST, View(7, (M2,)))), Refuse, "different clusters: 7 and c1"),
+    "a change under way": (
+        running(M1, M2, M3, confirmed={2: OTHER_LIST, 3: View(CLUSTER, (M1, M2, M3))}),
+        Wait,
+        "different lists",
+    ),
+    "a stale list is ignored": (running(M2, M3, views=(View(CLUSTER, (M1, M2, M3)),)), Add, ""),
+    "no quorum": (running(M1, M2, M3, healthy=()), Wait, "has no quorum"),
+    "a new member": (running(M2, M3), Add, ""),
+    "the learner's place is taken": (running(M2, M3, LEARNER), Wait, "learners: m9"),
+    "only the name": (running(member(4, name="m1"), M2, M3), Refuse, 'name "m1", but the peer URL'),
+    "only the URL": (running(member(1, name="x"), M2, M3), Refuse, 'but the name "x", not "m1"'),
+    "a part of the URLs": (running(unstarted(1, peer_urls=(*M1.peer_urls, "u")), M2, M3), Refuse, "in part"),
+    "a lost voter": (running(M1, M2, M3), Remove, ""),
+    "a lost learner": (running(member(1, is_learner=True), M2, M3), Remove, ""),
+    "it still answers": (running(M1, M2, M3, occupied_url="u"), Wait, "a running member is not replaced"),
+    "a voter still reaches it": (running(M1, M2, M3, dials=dials(2)), Wait, "no call from m3"),
+    "a voter is down": (running(M1, M2, M3, member(4)), Wait, "healthy; waiting for m4"),
+    "no removal without a place": (running(M1, M2, M3, LEARNER), Wait, "learners: m9"),
+    "an added learner": (running(unstarted(1, is_learner=True), M2, M3, member(4)), Adopt, ""),
+    "an added voter": (running(unstarted(1), M2, M3), Adopt, ""),
+    "an added voter may have voted": (running(unstarted(1), M2, M3, member(4)), Wait, "waiting for m4"),
+    "an added voter runs elsewhere": (running(unstarted(1), M2, M3, dials=dials()), Wait, "no call from m2"),
+    "the second voter": (running(unstarted(1), M2, healthy=(), dials=dials(2)), Adopt, ""),
+    "a lost second voter": (running(M1, M2, healthy=(), dials=dials(2)), Wait, "has no quorum"),
+    "a late founder": (running(member(1, client_urls=()), M2, M3), Adopt, ""),
+    "two late founders": (
+        running(
+            *(unstarted(1), M2, M3, member(4), unstarted(5)),
+            healthy=(2, 3, 4),
+            reports={5: report(Stage.EMPTY, 5)},
+        ),
+        Adopt,
+        "",
+    ),
+}
+
+
+@pytest.mark.parametrize(("seen", "kind", "text"), CASES.values(), ids=CASES)
+def test_case(seen, kind, text):
+    step = decide(FOUNDER, seen)
+    assert type(step) is kind, step
+    assert text in getattr(step, "reason", "")
+    alone = decide(JOINER, seen)
+    if seen.views or seen.is_denied:
+        assert alone == step
+    else:
+        assert "no member answers at the URLs of --join" in alone.reason
+
+
+def test_founding_needs_all_evidence():
+    def answers(number):
+        reports = [report(stage, number, cluster_id) for stage in Stage for cluster_id in (CLUSTER, 7)]
+        return [None, report(Stage.EMPTY, 8), *reports]
+
+    callers = (dials(), dials(2), dials(4), frozenset({Dial(7, 2, 1)}))
+    founded = 0
+    for applicant, second, third, calls, has_listened, foreign, occupied, views in itertools.product(
+        (JOINER, FOUNDER),
+        answers(2),
+        answers(3),
+        callers,
+        (False, True),
+        ((), ("u",)),
+        ("", "u"),
+        ((), (OTHER_LIST,)),
+    ):
+        seen = founders(second, third, dials=calls, has_listened=has_listened, foreign_urls=foreign)
+        step = decide(applicant, replace(seen, occupied_url=occupied, views=views))
+        may_found = (
+            applicant is FOUNDER
+            and second in (EMPTY_2, report(Stage.FOUNDED, 2))
+            and third in (EMPTY_3, report(Stage.FOUNDED, 3))
+            and calls <= dials(2)
+            and has_listened
+            and not (foreign or occupied or views)
+        )
+        assert type(step) is (Found if may_found else Wait), (seen, step)
+        founded += may_found
+    assert founded == 8
+
+
+OWN_ENTRIES = {
+    "absent": (),
+    "voter": (M1,),
+    "learner": (member(1, is_learner=True),),
+    "unstarted voter": (unstarted(1),),
+    "unstarted learner": (unstarted(1, is_learner=True),),
+    "name": (member(8, name="m1"),),
+    "url": (member(1, name="x"),),
+}
+# The state of another voter. With "calls" it has dialled us.
+VOTERS = ("healthy calls", "healthy", "isolated calls", "silent", "empty", "unstarted empty", "unstarted")
+
+
+def world(own, voters, has_learner, occupied):
+    states = {number: state.split() for number, state in enumerate(voters, start=2)}
+    others = [unstarted(one) if "unstarted" in state else member(one) for one, state in states.items()]
+    return running(
+        *OWN_ENTRIES[own],
+        *others,
+        *([LEARNER] if has_learner else []),
+        healthy=[one for one, state in states.items() if "healthy" in state],
+        dials=dials(*(one for one, state in states.items() if "calls" in state)),
+        reports={one: report(Stage.EMPTY, one) for one, state in states.items() if "empty" in state},
+        occupied_url=occupied,
+    )
+
+
+def allowed_step(own, voters, has_learner, occupied):
+    """The rules of the manual, written without the decision's functions."""
+    healthy = {state for state in voters if state.startswith("healthy")}
+    if own in ("name", "url"):
+        return Refuse if healthy else Wait
+    is_allowed, kind = {
+        "absent": (healthy and not has_learner, Add),
+        "voter": (set(voters) == {"healthy calls"} and not has_learner, Remove),
+        "learner": (set(voters) == {"healthy calls"} and not has_learner, Remove),
+        "unstarted learner": (healthy == {"healthy calls"}, Adopt),
+        "unstarted voter": (
+            voters == ("isolated calls",) or set(voters) - {"unstarted empty"} == {"healthy calls"},
+            Adopt,
+        ),
+    }[own]
+    return kind if is_allowed and not occupied else Wait
+
+
+def test_every_state_of_a_cluster_of_up_to_five_voters():
+    clusters = [one for size in (1, 2, 3, 4) for one in itertools.combinations_with_replacement(VOTERS, size)]
+    steps = Counter()
+    for case in itertools.product(OWN_ENTRIES, clusters, (False, True), ("", "u")):
+        step = decide(FOUNDER, world(*case))
+        assert type(step) is allowed_step(*case), (case, step)
+        if isinstance(step, Remove):
+            assert step.member.id == 1
+        if isinstance(step, Adopt):
+            assert (step.cluster.id, step.cluster.local.id) == (CLUSTER, 1)
+        steps[type(step)] += 1
+    assert set(steps) == {Add, Adopt, Remove, Refuse, Wait}
+
+
+@pytest.mark.parametrize(
+    ("status", "body"), [(404, b"404 page not found"), (200, b"[]"), (200, b'{"stage":"empty"}'), (503, b"")]
+)
+def test_unknown_response_counts_as_a_history(status, body):
+    assert FoundingReport.from_response(status, body).stage is Stage.HISTORY

@@ -1,0 +1,109 @@
+"""The settings of `--join`, and the errors that come before any request."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from dataclasses import replace
+
+import pytest
+
+from etcdpy import config_check, embed
+from etcdpy.cluster import Member, Url
+from etcdpy.config.settings import Config
+from etcdpy.config.sources import UsageError, hide_secrets, load
+from etcdpy.config.validation import check
+from etcdpy.config.value_types import ConfigError
+from etcdpy.join.cluster_api import ClusterApi
+from etcdpy.join.founding import founding_cluster
+from etcdpy.logs.logger import Logger
+from etcdpy.server.startup.bootstrap import DataDirectoryError
+from etcdpy.testing.ports import free_ports
+
+JOIN = "--join=http://127.0.0.1:1"
+
+
+@pytest.mark.parametrize(
+    ("flags", "error"),
+    [
+        (["--join=http://root:s3cret@127.0.0.1:1"], "must not contain credentials"),
+        (["--join=http://127.0.0.1:1,http://root:s3cret/,x@127.0.0.1:2"], "must not contain credentials"),
+        (["--join", "root:s3cret@127.0.0.1:1"], "must not contain credentials"),
+        ([JOIN, "--join-password", "s3cret"], "other users could read"),
+        ([JOIN, "--join-user=root:s3cret"], "takes only a name"),
+        ([JOIN, "--join-cert=a"], "must both be set"),
+        ([JOIN, "--discovery-srv=localhost"], "cannot be combined with discovery"),
+    ],
+)
+def test_bad_settings_are_refused_without_showing_secrets(flags, error):
+    with pytest.raises((ConfigError, UsageError), match=error) as refused:
+        check(load(flags, {}, []))
+    assert "s3cret" not in repr((refused.value, hide_secrets(flags)))
+
+
+def test_password_of_the_variable_is_not_shown():
+    messages = []
+    config = load([JOIN], {"ETCD_JOIN_PASSWORD": "s3cret"}, messages)
+    assert config.join_password == "s3cret"
+    assert "s3cret" not in repr((config, messages))
+
+
+@pytest.mark.parametrize(
+    ("flags", "error"),
+    [
+        (["--join-password-file=missing"], "missing: No such file"),
+        (["--join-password-file=/dev/null"], "is empty"),
+        (["--join-user=admin"], "needs --join-password-file"),
+        (["--join=https://127.0.0.1:1", "--join-cacert=missing"], "cannot use its TLS files: .*missing"),
+    ],
+)
+def test_unusable_credentials(flags, error):
+    with pytest.raises(ConfigError, match=error):
+        ClusterApi(load([JOIN, *flags], {}, []))
+
+
+@pytest.mark.parametrize(
+    ("flags", "may_found"),
+    [
+        ([], False),
+        (["--name=a"], False),
+        (["--name=a", "--initial-cluster=a=http://localhost:2380"], True),
+        (["--name=a", "--initial-cluster=b=http://localhost:2380"], False),
+        (
+            ["--name=a", "--initial-cluster=a=http://localhost:2380", "--initial-cluster-state=existing"],
+            False,
+        ),
+    ],
+)
+def test_only_a_listed_member_of_a_new_cluster_may_found(flags, may_found):
+    assert (founding_cluster(load([JOIN, *flags], {}, [])) is not None) == may_found
+
+
+def test_check_of_the_settings_knows_the_flag(tmp_path):
+    flags = [JOIN, "--name=a", "--initial-cluster=b=http://127.0.0.1:2", f"--data-dir={tmp_path}"]
+    assert config_check.report(load(flags, {}, []), [])
+    assert not config_check.report(load([*flags, "--join-password-file=missing"], {}, []), [])
+
+
+def test_credentials_go_only_to_advertised_urls_like_those_of_the_flag():
+    urls = ("https://b:2379", "http://b:2379", "https://localhost:2379", "https://0.0.0.0:2379", "invalid")
+    api = ClusterApi(load(["--join=https://a:2379"], {}, []))
+    assert api.usable_urls([Member(1, client_urls=urls)]) == ["https://b:2379"]
+
+
+def test_embedded_member_joins_but_not_with_a_database_whose_log_is_missing(tmp_path):
+    def settings(name, **changes):
+        urls = (Url(f"http://127.0.0.1:{free_ports(1)[0]}"),)
+        peers = {"listen_peer_urls": urls, "initial_advertise_peer_urls": urls}
+        return replace(Config.for_test(tmp_path / name), name=name, **peers, **changes)
+
+    async def scenario():
+        async with embed.member(settings("a")) as first:
+            config = settings("b", join=tuple(map(Url, first.client_urls)))
+            async with embed.member(config) as second:
+                assert [one.name for one in second.member.state.membership.voters] in (["a", "b"], ["b", "a"])
+            shutil.rmtree(tmp_path / "b/member/wal")
+            with pytest.raises(DataDirectoryError, match="there is no log"):
+                await embed.start(config, Logger.silent())
+
+    asyncio.run(scenario())
