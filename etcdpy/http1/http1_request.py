@@ -90,7 +90,7 @@ class Http1Request(Request):
 
     def _head(self, status: int, fields: Mapping[str, str]) -> bytes:
         version = "1.0" if self.is_http10 else "1.1"
-        date = _date(int(time.monotonic()))
+        date = _date(time.time_ns() // 1_000_000_000)
         lines = [f"HTTP/{version} {status} {PHRASES.get(status, 'Unknown')}", f"Date: {date}"]
         lines += [f"{name}: {value}" for name, value in fields.items()]
         text = "\r\n".join(lines)
@@ -137,5 +137,5 @@ class Http1Request(Request):
 
 @lru_cache(maxsize=1)
 def _date(second: int) -> str:
-    """Return the current time for the `Date` field. The cache formats it once a second."""
-    return time.strftime("%a, %d %b %Y %H:%M:%S GMT", time.gmtime())
+    """Return a Unix time for the `Date` field. The cache formats it once a second."""
+    return time.strftime("%a, %d %b %Y %H:%M:%S GMT", time.gmtime(second))
