@@ -217,6 +217,7 @@ METRICS: Mapping[str, tuple[str, str]] = {
         "histogram",
         "How late the event loop has run the timer of heartbeats.",
     ),
+    "etcdpy_flags_info": ("gauge", "1, with the flags that `etcdpyctl doctor` checks as labels."),
     "etcdpy_maintenance_actions_total": (
         "counter",
         "Actions that the member has taken by itself to keep its space.",
