@@ -33,6 +33,7 @@ with Client(sys.argv[1]) as client, client.lock("a"):
     client.put("sync", "1")
 for command in (["snapshot", "save", "db"], ["lock", "a", "true"], ["endpoint", "status"]):
     assert main([f"--endpoints={sys.argv[1]}", *command]) == 0
+assert main([f"--endpoints={sys.argv[1]}", "--dial-timeout=30s", "doctor"]) < 2
 """
 
 

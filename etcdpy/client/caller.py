@@ -29,7 +29,7 @@ from etcdpy.client.token_cache import TokenCache
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterable
+    from collections.abc import AsyncIterator, Callable, Iterable
 
     from google.protobuf.message import Message
 
@@ -56,13 +56,18 @@ Timeout = float | Default | None
 
 
 class Caller:
-    """Sends calls to the current endpoint and moves to the next one when it fails."""
+    """Sends calls to the current endpoint and moves to the next one when it fails.
+
+    Attributes:
+        on_failure: called with the endpoint after each attempt that could not reach it or had no response.
+    """
 
     def __init__(self, settings: Settings, transport: Transport) -> None:
         self.settings = settings
         self.transport = transport
         self.rng = random.Random()
         self.is_closed = False
+        self.on_failure: Callable[[Endpoint], None] | None = None
         self._endpoints = [Endpoint.parse(text) for text in settings.endpoints]
         self._metadata: Metadata = ()
         self._token_cache = TokenCache(transport, self._authenticate)
@@ -90,6 +95,8 @@ class Caller:
 
     def mark_failed(self, failed: Endpoint) -> None:
         """Switch to the next endpoint, unless another call has switched already."""
+        if self.on_failure is not None:
+            self.on_failure(failed)
         if self.current_endpoint is failed:
             self._endpoints.append(self._endpoints.pop(0))
 

@@ -7,17 +7,18 @@ argument.
 
 from __future__ import annotations
 
-import datetime
 import os
 import re
 import sys
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, EXIT_ERROR, CommandError
-from etcdpy.commandline.go_text import json_text
 from etcdpy.commandline.parser import Options, Seconds
 from etcdpy.ctl import flags
+from etcdpy.ctl.connection_log import note_failure
+from etcdpy.ctl.log_lines import log_line
 from etcdpy.ctl.printer import Printer, write
 from etcdpy.ctl.standard_input import read_line
 from etcdpy.durations import duration_text
@@ -106,14 +107,20 @@ class CommandClient:
     """
 
     def __init__(self, options: Options, settings: Settings, printer: Printer) -> None:
-        from etcdpy.client.caller import Caller
         from etcdpy.client.sync_transport import SyncTransport
 
         self.options = options
         self.settings = settings
         self.printer = printer
         self.transport: SyncTransport = SyncTransport(settings)
-        self.caller: Caller = Caller(settings, self.transport)
+        self.caller: Caller = self._new_caller()
+
+    def _new_caller(self) -> Caller:
+        from etcdpy.client.caller import Caller
+
+        caller = Caller(self.settings, self.transport)
+        caller.on_failure = partial(note_failure, self.settings)
+        return caller
 
     def authenticate(self) -> None:
         """Fetch an auth token if a user is set. A failure has an exit code of its own, as in etcdctl."""
@@ -129,7 +136,6 @@ class CommandClient:
 
         The stored password may have been read from the same file, with the additions.
         """
-        from etcdpy.client.caller import Caller
         from etcdpy.client.errors import AuthFailed
         from etcdpy.client.sync_async import run_sync
 
@@ -137,11 +143,11 @@ class CommandClient:
             run_sync(self.caller.token(self.caller.deadline(self.settings.dial_timeout)))
         except AuthFailed:
             given = self.settings.password or ""
-            plain = unwrap(given) if given[:1] in QUOTES else given.removeprefix(BOM).rstrip("\r\n")
+            plain = plain_password(given)
             if plain in (given, ""):
                 raise
             self.settings = replace(self.settings, password=plain)
-            self.caller = Caller(self.settings, self.transport)
+            self.caller = self._new_caller()
             self._fetch_token()
 
     @property
@@ -325,14 +331,6 @@ def _log_flags(values: Mapping[str, Value]) -> None:
         sys.stderr.write(f"{variable_name(name)}={hide_in_setting(text, is_secret=is_secret)}\n")
 
 
-def log_line(level: str, message: str, **fields: str) -> None:
-    """Write a log line in the format of etcdctl's logger."""
-    now = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-    line = {"level": level, "ts": now, "msg": message}
-    line |= {name.replace("_", "-"): value for name, value in fields.items()}
-    sys.stderr.write(json_text(line) + "\n")
-
-
 def read_endpoints(options: Options) -> tuple[str, ...]:
     """Return the endpoints that DNS lists for `--discovery-srv`, or those of `--endpoints`."""
     domain = options.text("discovery-srv")
@@ -384,6 +382,11 @@ def read_credentials(
         return name, options.text(password)
     name, colon, rest = name.partition(":")
     return name, rest if colon else read_password("Password: ", keep_mark=True)
+
+
+def plain_password(given: str) -> str:
+    """Return a password without the quotes, the byte order mark or the line end of a file."""
+    return unwrap(given) if given[:1] in QUOTES else given.removeprefix(BOM).rstrip("\r\n")
 
 
 def read_password(prompt: str, *, keep_mark: bool = False) -> str:

@@ -340,6 +340,18 @@ USAGE: Final = Command(
     title=MAINTENANCE,
     is_addition=True,
 )
+DOCTOR: Final = Command(
+    "doctor",
+    "Shows what is wrong with the cluster, and what to do",
+    usage=f"{NAME} doctor [flags]",
+    flags=flags.DOCTOR,
+    run=_import_on_run("doctor", "doctor"),
+    parents=(NAME,),
+    long=help_texts.DOCTOR,
+    example=help_texts.DOCTOR_EXAMPLES,
+    title=MAINTENANCE,
+    is_addition=True,
+)
 
 # In the order of etcdctl, which determines the order of suggestions for a mistyped name.
 ROOT: Final = Command(
@@ -405,6 +417,7 @@ ROOT: Final = Command(
             flags.CLUSTER,
             title=MAINTENANCE,
         ),
+        DOCTOR,
         USAGE,
         ENDPOINT,
         _command(

@@ -202,6 +202,7 @@ SCALE: Final = (
 COMPACTION: Final = (
     Flag("physical", False, "'true' to wait for compaction to physically remove all old revisions"),
 )
+DOCTOR: Final = (Flag("hash", False, "Also compare the hashes of all members, which reads their databases"),)
 USAGE: Final = (
     Flag("depth", 2, "Number of levels below the prefix to show"),
     Flag("separator", "/", "Text that ends a level of a key"),

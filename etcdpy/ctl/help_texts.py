@@ -72,6 +72,20 @@ USAGE_EXAMPLES: Final = f"""  # The largest prefixes and keys
   # Keys like user:17:name, as JSON
   {NAME} usage --separator=: -w json"""
 
+DOCTOR: Final = """Shows what is wrong with a cluster of etcdpy or etcd, and what to do about it.
+
+If there is no connection, it names the cause: the name, the port, TLS, a certificate or the login. Otherwise
+it examines all members: quorum, lag, learners, versions, alarms, space, history, disks, round trips,
+elections, clocks, certificates and open ports. It changes nothing, and lists what it could not check.
+
+The exit code is 0 for a healthy cluster, 1 for warnings, and 2 if the cluster fails or cannot be reached."""
+
+DOCTOR_EXAMPLES: Final = f"""  # Examine the cluster of the member at 127.0.0.1:2379
+  {NAME} doctor
+
+  # Also compare the data of the members, and print JSON
+  {NAME} --endpoints=https://10.0.0.1:2379 --cacert=ca.crt --user=root doctor --hash -w json"""
+
 CHECK_DATASCALE: Final = """Writes keys and prints how much memory the server needs for them.
 
 The memory is that of the first endpoint."""

@@ -15,6 +15,7 @@ from etcdpy.commandline.errors import EXIT_ERROR, CommandError
 from etcdpy.commandline.help import flag_lines, help_text, usage_text
 from etcdpy.commandline.parser import HelpRequested, Invocation, Options, UsageError, parse
 from etcdpy.ctl.commands import ROOT
+from etcdpy.ctl.connection_log import forget_failures, write_causes
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -28,6 +29,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     if hasattr(signal, "SIGPIPE"):  # not on Windows
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    forget_failures()
     try:
         invocation = _parse(sys.argv[1:] if argv is None else argv)
         assert invocation.command.run is not None, f"{invocation.command.path} has no function to run"
@@ -40,6 +42,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     except UsageError as error:
         return _report_usage_error(error)
     except CommandError as error:
+        write_causes()
         if str(error):
             sys.stderr.write(f"Error: {error}\n")
         return error.code

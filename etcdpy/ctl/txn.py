@@ -15,8 +15,9 @@ from etcdpy.commandline.go_text import SPACES, parse_int, quote, split_words, tr
 from etcdpy.commandline.help import usage_text
 from etcdpy.commandline.parser import Command, HelpRequested, Options, UsageError, parse
 from etcdpy.ctl import flags, responses
-from etcdpy.ctl.client import log_line, open_client
+from etcdpy.ctl.client import open_client
 from etcdpy.ctl.kv import delete_request, put_request, range_request
+from etcdpy.ctl.log_lines import log_line
 from etcdpy.ctl.printer import write
 from etcdpy.ctl.standard_input import read_line
 from etcdpy.proto import rpc_pb2 as pb

@@ -72,7 +72,7 @@ def system_authorities() -> tuple[der.Certificate, ...]:
     return tuple(dict.fromkeys(found))
 
 
-def received_chain(connection: ssl.SSLObject) -> tuple[bytes, ...]:
+def received_chain(connection: ssl.SSLObject | ssl.SSLSocket) -> tuple[bytes, ...]:
     """Return the certificates that the other side has sent, its own first. Raises `BadCertificate`."""
     return _chain(connection, "get_unverified_chain")
 
@@ -82,7 +82,7 @@ def verified_chain(connection: ssl.SSLObject) -> tuple[bytes, ...]:
     return _chain(connection, "get_verified_chain")
 
 
-def _chain(connection: ssl.SSLObject, method: str) -> tuple[bytes, ...]:
+def _chain(connection: ssl.SSLObject | ssl.SSLSocket, method: str) -> tuple[bytes, ...]:
     # The methods are public since Python 3.13. The object behind the connection has had them since 3.10.
     private: Any = getattr(connection, "_sslobj", None)
     if hasattr(connection, method):

@@ -18,8 +18,10 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
+    Validity = tuple[datetime.timedelta, datetime.timedelta]
 
 HOUR = datetime.timedelta(hours=1)
+ONE_DAY = (-HOUR, 24 * HOUR)
 ECDSA_SHA256 = bytes.fromhex("300a06082a8648ce3d040302")
 
 
@@ -45,18 +47,25 @@ class Authority:
     """Issues certificates and writes them to `directory`. Its own certificate is `ca.pem`.
 
     With a `parent` it is an intermediate authority. `serial` is the serial number of its own certificate.
+    `validity` is the start and the end of that and of the issued certificates, relative to now.
     """
 
     def __init__(
-        self, directory: Path, name: str = "test CA", parent: Authority | None = None, serial: int = 0
+        self,
+        directory: Path,
+        name: str = "test CA",
+        parent: Authority | None = None,
+        serial: int = 0,
+        validity: Validity = ONE_DAY,
     ) -> None:
+        self.validity = validity
         self.directory = directory
         directory.mkdir(parents=True, exist_ok=True)
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         issuer = parent or self
         self.certificate = (
-            _builder(self._name, issuer._name, self._key, serial)
+            _builder(self._name, issuer._name, self._key, validity, serial)
             .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
             .add_extension(_usage(ca=True), critical=True)
             .add_extension(
@@ -96,7 +105,7 @@ class Authority:
         key = key or ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)] if name else [])
         builder = (
-            _builder(subject, self._name, key)
+            _builder(subject, self._name, key, self.validity)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
             .add_extension(
@@ -165,7 +174,9 @@ class Authority:
         return context
 
 
-def _builder(subject: x509.Name, issuer: x509.Name, key: Key, serial: int = 0) -> x509.CertificateBuilder:
+def _builder(
+    subject: x509.Name, issuer: x509.Name, key: Key, validity: Validity, serial: int = 0
+) -> x509.CertificateBuilder:
     now = datetime.datetime.now(datetime.UTC)
     return (
         x509.CertificateBuilder()
@@ -173,8 +184,8 @@ def _builder(subject: x509.Name, issuer: x509.Name, key: Key, serial: int = 0) -
         .issuer_name(issuer)
         .public_key(key.public_key())
         .serial_number(serial or x509.random_serial_number())
-        .not_valid_before(now - HOUR)
-        .not_valid_after(now + 24 * HOUR)
+        .not_valid_before(now + validity[0])
+        .not_valid_after(now + validity[1])
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     )
 

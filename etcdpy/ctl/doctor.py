@@ -1,0 +1,47 @@
+"""The command `doctor`: what is wrong with a cluster, and what to do about it."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
+from etcdpy.ctl.client import open_client, plain_password
+from etcdpy.ctl.doctor_text import report_text
+from etcdpy.ctl.printer import Output, write
+from etcdpy.doctor.gathering import gather
+from etcdpy.doctor.report import Level, report_json
+from etcdpy.doctor.rules import judge
+from etcdpy.doctor.sources import Access
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.commandline.parser import Options
+
+FORMATS: Final = ("simple", "table", "json")
+# A hash reads the whole database.
+HASH_TIMEOUT_S_MIN: Final = 60.0
+
+
+def doctor(arguments: Sequence[str], options: Options) -> None:
+    """Print the findings. The exit code is that of the worst one."""
+    if arguments:
+        raise CommandError("doctor command accepts no arguments; use --endpoints", EXIT_BAD_ARGUMENTS)
+    with closing(open_client(options, authenticate=False)) as client:
+        printer, settings = client.printer, client.settings
+    if printer.format not in FORMATS:
+        raise CommandError(f"{printer.format} not supported as output format", EXIT_BAD_FEATURE)
+    if client.command_timeout <= 0 or settings.dial_timeout <= 0:
+        raise CommandError("doctor needs a positive --command-timeout and --dial-timeout", EXIT_BAD_ARGUMENTS)
+    access = Access(settings, second_password=plain_password(settings.password or ""))
+    if options.is_set("hash"):
+        access = replace(access, hash_timeout_s=max(client.command_timeout, HASH_TIMEOUT_S_MIN))
+    report = judge(gather(access))
+    if printer.format == "json":
+        printer.show(Output(json=lambda: report_json(report)))
+    else:
+        write(report_text(report, has_borders=printer.format == "table"))
+    if report.level is not Level.HEALTHY:
+        raise CommandError("", int(report.level))

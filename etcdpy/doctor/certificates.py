@@ -1,0 +1,102 @@
+"""Verifies the certificates that an examination sees, and finds those whose end it reports."""
+
+from __future__ import annotations
+
+import datetime
+import ssl
+from typing import TYPE_CHECKING
+
+from etcdpy.doctor.causes import Cause, ConnectionFailed
+from etcdpy.doctor.observations import Certificate
+from etcdpy.tls import der, openssl
+from etcdpy.tls.certificates import BadCertificate
+from etcdpy.tls.chains import check_validity
+from etcdpy.tls.files import read_authorities, read_certificates, read_key_pair
+from etcdpy.tls.settings import BadTls, Setup
+from etcdpy.tls.verifier import Verifier
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from etcdpy.client.settings import Tls
+    from etcdpy.tls.settings import Source
+
+
+def unverified_context(tls: Tls | None) -> ssl.SSLContext:
+    """Return a context with the certificate in `tls`, if any. `verify` has to follow. Raises BadTls."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    if tls is not None and tls.cert is not None:
+        openssl.load_key_pair(context, read_key_pair(tls.cert, tls.key or tls.cert))
+    return context
+
+
+def verify(connection: ssl.SSLSocket, tls: Tls, host: str) -> None:
+    """Verify the server by etcd's rules, one at a time. Raises ConnectionFailed or BadTls."""
+    trusted = openssl.system_authorities() if tls.ca is None else read_authorities(tls.ca)
+    verifier = Verifier(Setup(is_server=False), trusted, None, lambda flaw: None)
+    chain = _shown_chain(connection, trusted)
+    try:
+        verified = verifier.verify(openssl.received_chain(connection))
+    except BadCertificate as error:
+        if dates := bad_dates(chain):
+            raise ConnectionFailed(Cause.SERVER_CERTIFICATE_DATES, dates) from error
+        if chain and ("unknown authority" in str(error) or "signature" in str(error)):
+            issuer = f'it is issued by "{der.name_text(chain[0].issuer)}"'
+            raise ConnectionFailed(Cause.UNKNOWN_CA, issuer) from error
+        raise ConnectionFailed(Cause.TLS_FAILED, str(error)) from error
+    try:
+        verifier.check_identity(verified, host)
+    except BadCertificate as error:
+        raise ConnectionFailed(Cause.WRONG_HOST_NAME, str(error)) from error
+
+
+def server_certificates(connection: ssl.SSLSocket, tls: Tls) -> tuple[Certificate, ...]:
+    """Return the server's certificate, and its CAs that it has sent or the client's file has."""
+    return _observed(_shown_chain(connection, read_if_possible(tls.ca)))
+
+
+def _shown_chain(connection: ssl.SSLSocket, trusted: tuple[der.Certificate, ...]) -> list[der.Certificate]:
+    try:
+        own, *others = map(der.decode_certificate, openssl.received_chain(connection))
+    except (BadCertificate, ValueError):
+        return []
+    return with_issuers(own, (*others, *trusted))
+
+
+def certificates_in(source: Source | None, authorities: Source | None = None) -> tuple[Certificate, ...]:
+    """Return the first certificate of a file, and its CAs in both files."""
+    own = read_if_possible(source)
+    return _observed(with_issuers(own[0], (*own[1:], *read_if_possible(authorities)))) if own else ()
+
+
+def read_if_possible(source: Source | None) -> tuple[der.Certificate, ...]:
+    """Return the certificates of a file. A bad file is reported when a connection needs it."""
+    try:
+        return read_certificates(source) if source else ()
+    except BadTls:
+        return ()
+
+
+def with_issuers(first: der.Certificate, candidates: tuple[der.Certificate, ...]) -> list[der.Certificate]:
+    """Return a certificate and its issuers by name. Of a renewed CA, the one that lasts longest counts."""
+    chain = [first]
+    while issuers := [one for one in candidates if one.subject == chain[-1].issuer]:
+        issuer = max(issuers, key=lambda one: one.not_after)
+        if issuer in chain:
+            break
+        chain.append(issuer)
+    return chain
+
+
+def bad_dates(chain: Iterable[der.Certificate]) -> str:
+    """Return a text about the first certificate that is not valid now, or an empty one."""
+    try:
+        check_validity(chain, datetime.datetime.now(datetime.UTC))
+    except BadCertificate as error:
+        return str(error)
+    return ""
+
+
+def _observed(certificates: Iterable[der.Certificate]) -> tuple[Certificate, ...]:
+    return tuple(Certificate(der.name_text(one.subject), one.not_after.timestamp()) for one in certificates)

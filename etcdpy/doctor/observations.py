@@ -1,0 +1,193 @@
+"""What was seen of a cluster, without any judgement. Times are seconds, dates are Unix times."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from etcdpy.doctor.causes import Failure
+    from etcdpy.proto.rpc_pb2 import StatusResponse
+
+
+@dataclass(frozen=True, slots=True)
+class Durations:
+    """A histogram. `buckets` has each upper bound with the number of durations up to it, in rising order."""
+
+    buckets: tuple[tuple[float, int], ...] = ()
+    total_s: float = 0.0
+
+    @property
+    def count(self) -> int:
+        """The number of durations."""
+        return self.buckets[-1][1] if self.buckets else 0
+
+    def count_above(self, seconds: float) -> int:
+        """Return how many durations are certainly longer than this."""
+        return self.count - next((count for bound, count in self.buckets if bound >= seconds), self.count)
+
+    @property
+    def typical_s(self) -> float:
+        """The mean, or the bound of the median's bucket if a few long durations have raised the mean."""
+        median_bound = next(bound for bound, count in self.buckets if 2 * count >= self.count)
+        return min(self.total_s / self.count, median_bound)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Metrics:
+    """The metrics that the rules use. Counters and histograms begin at the start of the member.
+
+    Attributes:
+        connected_peers: the members to which this one has a connection on the peer port.
+        flags: values by the flag's name. etcdpy reports all that the rules use. Of etcd, only the command
+            line is known.
+    """
+
+    member_id: int = 0
+    is_etcdpy: bool = False
+    has_leader: bool = True
+    started_at: float | None = None
+    leader_changes: int = 0
+    quota_bytes: int = 0
+    keys: int = 0
+    compact_revision: int = 0
+    compacted_at: float = 0.0
+    log_syncs: Durations = Durations()
+    commits: Durations = Durations()
+    round_trips: Mapping[int, Durations] = field(default_factory=dict)
+    connected_peers: frozenset[int] = frozenset()
+    flags: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Certificate:
+    """The subject of a certificate and the end of its validity."""
+
+    subject: str
+    expires_at: float
+
+
+@dataclass(frozen=True, slots=True)
+class ClockOffset:
+    """The limits of how far a member's clock is ahead of this machine's."""
+
+    least_s: float = 0.0
+    most_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Port:
+    """What a handshake has shown of a port with TLS.
+
+    Attributes:
+        certificates: the server's, and the known ones of its CAs.
+        needs_certificate: whether it refuses clients that have none.
+    """
+
+    certificates: tuple[Certificate, ...] = ()
+    needs_certificate: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Contact:
+    """What one URL has responded.
+
+    Attributes:
+        failure: why there is no connection.
+        refusal: why there is no status in spite of a connection.
+        applied_before: the applied index at the beginning of the examination.
+        read_s: how long the quorum took to confirm a read; infinite if it did not, None if that is unknown.
+        metrics_problem: why there are no metrics.
+    """
+
+    url: str
+    failure: Failure | None = None
+    refusal: str = ""
+    status: StatusResponse | None = None
+    applied_before: int = 0
+    read_s: float | None = None
+    metrics: Metrics | None = None
+    metrics_problem: str = ""
+    clock: ClockOffset | None = None
+    port: Port | None = None
+
+    @property
+    def member_id(self) -> int:
+        """The member that has responded, or 0."""
+        if self.status is not None:
+            return self.status.header.member_id
+        return 0 if self.metrics is None else self.metrics.member_id
+
+    @property
+    def has_leader(self) -> bool | None:
+        """Whether the member knows a leader; None if it did not say."""
+        if self.status is not None:
+            return self.status.leader != 0
+        return None if self.metrics is None else self.metrics.has_leader
+
+
+@dataclass(frozen=True, slots=True)
+class Hash:
+    """The hash of a member's keys. Only hashes with the same two revisions can be compared."""
+
+    revision: int
+    compact_revision: int
+    value: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Member:
+    """A member, with its best contact. One that has never started has no contact.
+
+    Attributes:
+        peer_ports: by peer URL with TLS; None if there was no handshake.
+        hash: a text says why there is none. None if it was not requested.
+    """
+
+    id: int
+    name: str = ""
+    is_learner: bool = False
+    peer_urls: tuple[str, ...] = ()
+    client_urls: tuple[str, ...] = ()
+    contact: Contact | None = None
+    peer_ports: Mapping[str, Port | None] = field(default_factory=dict)
+    hash: Hash | str | None = None
+
+    @property
+    def label(self) -> str:
+        """The name, or the id if it has none."""
+        return self.name or f"{self.id:x}"
+
+    @property
+    def status(self) -> StatusResponse | None:
+        """The member's status, if it has sent one."""
+        return None if self.contact is None else self.contact.status
+
+    @property
+    def metrics(self) -> Metrics | None:
+        """The member's metrics, if it has sent them."""
+        return None if self.contact is None else self.contact.metrics
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Observations:
+    """All that one examination has seen.
+
+    Attributes:
+        endpoints: the contacts at the given endpoints.
+        member_list_problem: why the cluster's list is missing. `members` then has only those that responded.
+        committed_before: the highest commit index at the beginning of the examination.
+        is_auth_enabled: None if no member has shown it.
+        client_certificates: those with which the examination has connected.
+    """
+
+    now: float
+    endpoints: tuple[Contact, ...] = ()
+    members: tuple[Member, ...] = ()
+    member_list_problem: str = ""
+    committed_before: int = 0
+    is_auth_enabled: bool | None = None
+    login_failure: Failure | None = None
+    client_certificates: tuple[Certificate, ...] = ()

@@ -1,0 +1,132 @@
+"""Rules about the databases: alarms, hashes, quota, fragmentation and history."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.doctor.observations import Hash
+from etcdpy.doctor.report import Finding, Level, Unchecked
+from etcdpy.doctor.rules.timing import DAY_S
+from etcdpy.proto.sizes import human_bytes
+from etcdpy.usage.advice import FULL_SHARE, LONG_TIMEOUT
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.doctor.observations import Member, Observations
+
+# The white space in etcd's texts varies.
+_ALARM: Final = re.compile(r"(?:memberID:(\d+)\s+)?alarm:(NOSPACE|CORRUPT)")
+_REPLACE: Final = "Remove the member with the wrong data, and add it again with an empty data directory."
+# Free pages and history matter from these sizes on, or from a tenth of a small quota.
+FREE_BYTES_MIN: Final = 32 << 20
+HISTORY_BYTES_MIN: Final = 64 << 20
+# Old revisions that are too many if there has never been a compaction, and if there was none for a day.
+UNCOMPACTED_REVISIONS: Final = 10_000
+STALE_REVISIONS: Final = 1_000_000
+
+
+def check_alarms(seen: Observations) -> Iterator[Finding]:
+    """Report the alarms in the statuses. Listing them with the Alarm call would write to the log."""
+    labels = {member.id: member.label for member in seen.members}
+    errors = [error for member in seen.members if member.status for error in member.status.errors]
+    for number, kind in sorted({found for error in errors for found in _ALARM.findall(error)}):
+        member_id = int(number or 0)
+        label = labels.get(member_id, f"Member {member_id:x}")
+        if kind == "NOSPACE":
+            text = f"{label} has run out of space (alarm NOSPACE). The cluster refuses to write."
+            remedy = "Free space as `etcdpyctl usage` advises, then: etcdpyctl alarm disarm"
+        else:
+            text = f"{label} has other data than the rest (alarm CORRUPT). The cluster refuses to write."
+            remedy = f"{_REPLACE} Then: etcdpyctl alarm disarm"
+        yield Finding(Level.FAILING, f"alarm-{kind.lower()}", text, remedy, (member_id,))
+
+
+def check_hashes(seen: Observations) -> Iterator[Finding]:
+    """Report hashes that differ. They were asked for, so it is also a finding that one is missing."""
+    groups: defaultdict[tuple[int, int], defaultdict[int, list[Member]]]
+    groups = defaultdict(lambda: defaultdict(list))
+    problems = []
+    for member in seen.members:
+        if isinstance(member.hash, Hash):
+            groups[member.hash.revision, member.hash.compact_revision][member.hash.value].append(member)
+        elif member.hash is not None:
+            problems.append(f"The hash of {member.label} was not compared: {member.hash}.")
+    if len(groups) > 1:
+        problems.append("Not all hashes were compared: the members were at different revisions.")
+    for text in problems:
+        remedy = "Try again as a user with the role root. A large database needs a longer --command-timeout."
+        yield Finding(Level.WARNING, "hash-not-compared", text, remedy)
+    for (revision, _), by_value in groups.items():
+        if len(by_value) > 1:
+            sides = sorted(by_value.values(), key=len, reverse=True)
+            names = " against ".join(", ".join(member.label for member in side) for side in sides)
+            has_majority = len(sides[0]) > len(sides[1])
+            suspects = tuple(member.id for side in sides[has_majority:] for member in side)
+            text = f"The keys differ at revision {revision}: {names}."
+            yield Finding(
+                Level.FAILING, "different-data", text, f"Save snapshots first. {_REPLACE}", suspects
+            )
+
+
+def quota_bytes(member: Member) -> int:
+    """Return a member's quota: 0 if it is unknown, negative if there is none."""
+    if member.status is not None and member.status.dbSizeQuota:
+        return member.status.dbSizeQuota
+    return 0 if member.metrics is None else member.metrics.quota_bytes
+
+
+def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
+    """Report databases that near their quota, or consist mostly of free pages."""
+    for member in seen.members:
+        if member.status is None:
+            continue
+        size, quota = member.status.dbSize, quota_bytes(member)
+        if quota == 0:
+            yield Unchecked("quota", "it is not reported", member.label)
+        elif 0 < FULL_SHARE * quota <= size:
+            text = f"{member.label} has filled {size / quota:.0%} of its quota of {human_bytes(quota)}."
+            remedy = "Free space as `etcdpyctl usage` advises, or raise --quota-backend-bytes."
+            yield Finding(Level.WARNING, "quota", text, remedy, (member.id,))
+        free = size - member.status.dbSizeInUse
+        if 2 * free >= size and free >= _least_bytes(member, FREE_BYTES_MIN):
+            text = f"{human_bytes(free)} of the {human_bytes(size)} of {member.label} are free pages."
+            remedy = f"Defragment one member at a time: etcdpyctl --endpoints=URL {LONG_TIMEOUT} defrag"
+            yield Finding(Level.WARNING, "fragmented", text, remedy, (member.id,))
+
+
+def _least_bytes(member: Member, usual: int) -> int:
+    quota = quota_bytes(member)
+    return min(usual, quota // 10) if quota > 0 else usual
+
+
+def check_history(seen: Observations) -> Iterator[Finding]:
+    """Report a growing history that nothing compacts. Kubernetes compacts without any flag of the members."""
+    retentions = [
+        one.metrics.flags.get("auto-compaction-retention", "") for one in seen.members if one.metrics
+    ]
+    if any(re.search("[1-9]", retention) for retention in retentions):
+        return
+    for member in seen.members:
+        status, metrics = member.status, member.metrics
+        if status is None or metrics is None:
+            continue
+        revisions = status.header.revision - max(metrics.compact_revision, 0)
+        old = revisions - metrics.keys  # at least so many have replaced or deleted a value
+        if metrics.compact_revision > 0:
+            since = metrics.compacted_at or metrics.started_at or seen.now
+            is_due, when = old >= STALE_REVISIONS and seen.now - since > DAY_S, "not been compacted for a day"
+        else:
+            is_large = status.dbSizeInUse >= _least_bytes(member, HISTORY_BYTES_MIN)
+            is_due = old >= UNCOMPACTED_REVISIONS or (is_large and old > metrics.keys + 1)
+            when = "never been compacted"
+        if is_due:
+            yield Finding(
+                Level.WARNING,
+                "never-compacted",
+                f"The history has {when}: {revisions:,} revisions for {metrics.keys:,} keys.",
+                "Start the members with --auto-compaction-retention=1h, or as long as clients need history.",
+            )
+            return

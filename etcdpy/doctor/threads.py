@@ -1,0 +1,37 @@
+"""Runs blocking work in daemon threads, so that a member that hangs delays neither others nor the exit."""
+
+from __future__ import annotations
+
+import threading
+from concurrent.futures import Future
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+T = TypeVar("T")
+Item = TypeVar("Item")
+
+
+def start(work: Callable[..., T], *arguments: object) -> Future[T]:
+    """Call a function in a new thread. The future cannot be cancelled."""
+    future: Future[T] = Future()
+    future.set_running_or_notify_cancel()
+    arguments = (future, partial(work, *arguments))
+    threading.Thread(target=complete, args=arguments, name="etcdpy-doctor", daemon=True).start()
+    return future
+
+
+def complete(future: Future[T], work: Callable[[], T]) -> None:
+    """Call a function, and pass its result or its exception to a future."""
+    try:
+        future.set_result(work())
+    except Exception as error:  # noqa: BLE001  # raised again by `result`
+        future.set_exception(error)
+
+
+def map_at_once(work: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
+    """Call a function for all items at the same time, and return the results in their order."""
+    futures = [start(work, item) for item in items]
+    return [future.result() for future in futures]

@@ -1,0 +1,250 @@
+"""The limits of the rules, on made-up observations, and the forms of the report."""
+
+import json
+import math
+from dataclasses import replace
+
+import pytest
+
+from etcdpy.ctl.doctor_text import report_text
+from etcdpy.doctor.causes import Cause, Failure
+from etcdpy.doctor.gathering import may_receive_token
+from etcdpy.doctor.metrics import parse_command_line, parse_metrics
+from etcdpy.doctor.observations import (
+    Certificate,
+    ClockOffset,
+    Contact,
+    Durations,
+    Hash,
+    Member,
+    Metrics,
+    Observations,
+    Port,
+)
+from etcdpy.doctor.report import Level, report_json
+from etcdpy.doctor.rules import judge
+from etcdpy.proto import rpc_pb2 as pb
+
+DAY = 86_400
+NOW = 1000 * DAY
+MB = 1 << 20
+BOUNDS = (*(0.001 * 2**power for power in range(14)), math.inf)
+
+
+def durations(*seconds):
+    return Durations(tuple((bound, sum(one <= bound for one in seconds)) for bound in BOUNDS), sum(seconds))
+
+
+def port(days=365, needs_certificate=True):
+    return Port(certificates=(Certificate("CN=etcd", NOW + days * DAY),), needs_certificate=needs_certificate)
+
+
+def member(number, status=None, metrics=None, contact=None, **fields):
+    """Return a healthy member of a cluster of three with mutual TLS, changed by the arguments."""
+    url, peer_url, peers = (
+        f"https://10.0.0.{number}:2379",
+        f"https://10.0.0.{number}:2380",
+        {1, 2, 3} - {number},
+    )
+    usual_status = {
+        "header": {"cluster_id": 7, "member_id": number, "revision": 5000},
+        "version": "3.7.5",
+        "leader": 1,
+        "raftIndex": 9000,
+        "raftAppliedIndex": 9000,
+        "dbSize": 20 * MB,
+        "dbSizeInUse": 8 * MB,
+        "dbSizeQuota": 2048 * MB,
+    }
+    usual_metrics = Metrics(
+        member_id=number,
+        started_at=NOW - 3600,
+        leader_changes=1,
+        keys=100,
+        log_syncs=durations(*[0.003] * 100),
+        round_trips=dict.fromkeys(peers, durations(0.001, 0.001)),
+        connected_peers=frozenset(peers),
+    )
+    usual_contact = Contact(
+        url=url,
+        status=pb.StatusResponse(**usual_status | (status or {})),
+        applied_before=9000,
+        read_s=0.01,
+        metrics=replace(usual_metrics, **metrics or {}),
+        clock=ClockOffset(-0.5, 0.5),
+        port=port(),
+    )
+    usual = Member(
+        id=number, name=f"m{number}", client_urls=(url,), peer_urls=(peer_url,), peer_ports={peer_url: port()}
+    )
+    return replace(usual, contact=replace(usual_contact, **contact or {}), **fields)
+
+
+def report(*members, **fields):
+    usual = Observations(now=NOW, committed_before=9000, is_auth_enabled=False)
+    return judge(replace(usual, endpoints=(members[0].contact,), members=members, **fields))
+
+
+def codes(*members, **fields):
+    return " ".join(dict.fromkeys(finding.code for finding in report(*members, **fields).findings))
+
+
+def silent(number, cause):
+    return replace(member(number), contact=Contact(url="https://far:2379", failure=Failure(cause)))
+
+
+def revision(number):
+    return {"header": {"member_id": 3, "revision": number}}
+
+
+def trips(*seconds, **flags):
+    return {"metrics": {"round_trips": {1: durations(*seconds), 2: durations(0.001, 0.001)}, "flags": flags}}
+
+
+NO_READ = {"read_s": math.inf}
+THIRD_MEMBER = [
+    ("", {}),
+    ("cut-off-member", {"status": {"leader": 0}, "contact": NO_READ}),
+    ("lagging-member", {"status": {"raftAppliedIndex": 8990}, "contact": NO_READ}),
+    ("lagging-member", {"contact": {"applied_before": 2000, "read_s": 3}}),
+    ("", {"contact": {"applied_before": 2000, "read_s": 0.3}}),
+    ("", {"contact": {"read_s": 3}}),
+    ("mixed-versions", {"status": {"version": "3.6.18"}}),
+    ("", {"status": {"version": "3.7.0"}}),
+    ("alarm-nospace", {"status": {"errors": ["memberID:3  alarm:NOSPACE "]}}),
+    ("alarm-corrupt", {"status": {"errors": ["alarm:CORRUPT"]}}),
+    ("quota", {"status": {"dbSize": 1700 * MB, "dbSizeInUse": 1000 * MB}, "metrics": {"keys": 5000}}),
+    ("", {"status": {"dbSize": 1600 * MB, "dbSizeInUse": 1000 * MB}, "metrics": {"keys": 5000}}),
+    ("", {"status": {"dbSizeQuota": -1}}),
+    ("fragmented", {"status": {"dbSize": 50 * MB}}),
+    ("never-compacted", {"status": revision(20_000)}),
+    ("never-compacted", {"status": {"dbSize": 80 * MB, "dbSizeInUse": 70 * MB}}),
+    ("", {"status": revision(20_000), "metrics": {"flags": {"auto-compaction-retention": "1h"}}}),
+    ("", {"status": revision(20_000), "metrics": {"keys": 15_000}}),
+    ("", {"status": revision(2_000_000), "metrics": {"compact_revision": 9, "compacted_at": NOW - 300}}),
+    (
+        "never-compacted",
+        {"status": revision(2_000_000), "metrics": {"compact_revision": 9, "compacted_at": NOW - 2 * DAY}},
+    ),
+    ("slow-disk", {"metrics": {"log_syncs": durations(*[0.02] * 10)}}),
+    ("slow-disk", {"metrics": {"log_syncs": durations(*[0.001] * 400, *[0.2] * 5)}}),
+    ("", {"metrics": {"log_syncs": durations(0.001, *[2] * 4)}}),
+    ("slow-disk", {"metrics": {"commits": durations(*[0.2] * 10)}}),
+    ("slow-network", trips(0.12, 0.12)),
+    ("", trips(0.12, 0.12, **{"election-timeout": "2000"})),
+    ("slow-network", trips(0.03, 0.03, **{"election-timeout": "200"})),
+    ("", trips(0.001, 3)),
+    ("", trips(3)),
+    ("frequent-elections", {"metrics": {"leader_changes": 5}}),
+    ("", {"metrics": {"leader_changes": 4}}),
+    ("", {"metrics": {"leader_changes": 20, "started_at": NOW - 30 * DAY}}),
+    ("clock-drift", {"contact": {"clock": ClockOffset(1.6, 1.7)}}),
+    ("", {"contact": {"clock": ClockOffset(0.9, 1.9)}}),
+    ("certificate-expires", {"contact": {"port": port(27)}}),
+    ("", {"contact": {"port": port(29)}}),
+    ("certificate-expired", {"peer_ports": {"https://10.0.0.3:2380": port(-1)}}),
+    ("open-client-port", {"contact": {"port": port(needs_certificate=False)}}),
+    ("open-client-port", {"metrics": {"flags": {"listen-client-urls": "https://[::]:1,http://0.0.0.0:2"}}}),
+    ("", {"metrics": {"flags": {"listen-client-urls": "https://[::]:1,http://localhost:2"}}}),
+    ("open-peer-port", {"peer_urls": ("http://10.0.0.3:2380",), "peer_ports": {}}),
+    ("open-peer-port", {"peer_ports": {"https://10.0.0.3:2380": port(needs_certificate=False)}}),
+    ("not-examined", {"contact": {"status": None, "read_s": None, "refusal": "permission denied"}}),
+]
+
+
+@pytest.mark.parametrize(("expected", "changes"), THIRD_MEMBER)
+def test_findings_of_one_member(expected, changes):
+    assert codes(member(1), member(2), member(3, **changes)) == expected
+
+
+def test_a_login_protects_the_client_port():
+    assert codes(member(1, contact={"port": port(needs_certificate=False)}), is_auth_enabled=True) == ""
+
+
+def test_other_members_tell_whether_a_silent_one_runs():
+    others = (member(1), member(2))
+    assert report(*others, silent(3, Cause.UNKNOWN_NAME)).failures_survived == 1
+    assert codes(*others, silent(3, Cause.UNKNOWN_NAME)) == "unreachable-member"
+    assert codes(*others, silent(3, Cause.NO_RESPONSE)) == "dead-member"
+    others = [member(number, metrics={"connected_peers": frozenset({1, 2})}) for number in (1, 2)]
+    assert report(*others, silent(3, Cause.UNKNOWN_NAME)).failures_survived == 0
+    assert codes(*others, silent(3, Cause.UNKNOWN_NAME)) == "dead-member"
+
+
+def test_a_learner_is_no_part_of_the_quorum():
+    learner = member(3, contact={"read_s": None}, is_learner=True)
+    found = report(member(1), learner)
+    assert (found.failures_survived, [one.code for one in found.findings]) == (0, ["learner"])
+    assert found.findings[0].remedy.endswith("etcdpyctl member promote 3")
+
+
+def test_members_without_a_quorum():
+    assert codes(*(member(number, contact=NO_READ) for number in (1, 2, 3))) == "no-leader"
+    alone = member(1, contact=NO_READ, metrics={"connected_peers": frozenset()})
+    found = report(alone, silent(2, Cause.CLOSED_PORT), silent(3, Cause.NO_ROUTE))
+    assert (found.level, found.title) == (Level.FAILING, "The cluster has no quorum")
+    assert found.findings[0].text == "The cluster cannot write until 1 more member runs."
+
+
+def test_only_hashes_of_the_same_revisions_are_compared():
+    equal = [member(number, hash=Hash(9, 2, 100)) for number in (1, 2)]
+    assert codes(*equal, member(3, hash=Hash(9, 2, 100))) == ""
+    assert codes(*equal, member(3, hash=Hash(9, 5, 666))) == "hash-not-compared"
+    (finding,) = report(*equal, member(3, hash=Hash(9, 2, 666))).findings
+    assert (finding.code, finding.member_ids) == ("different-data", (3,))
+
+
+def test_what_was_not_checked_is_not_called_healthy():
+    blind = {"metrics": None, "clock": None, "port": None, "metrics_problem": "it serves no HTTP"}
+    text = report_text(report(member(1, contact=blind)), has_borders=False)
+    assert text.startswith("HEALTHY: Nothing was found, but some checks were not possible.")
+    for check in ("disk, round trips", "the client port's certificate of m1", "authentication of m1"):
+        assert f"Not checked: {check}" in text
+
+
+def test_many_findings_fit_on_a_screen_and_show_no_secret():
+    changes = {"status": {"dbSize": 1900 * MB}, "metrics": {"log_syncs": durations(*[0.02] * 10)}}
+    odd = member(3, **changes, name="\x1b[2Jhttp://me:hunter2@host")
+    found = report(member(1, **changes), member(2, **changes), odd)
+    text = report_text(found, has_borders=False)
+    assert len(found.findings) == 9
+    assert text.count("\n") <= 24
+    assert text.count("local SSD") == 1
+    for output in (text, json.dumps(report_json(found), ensure_ascii=False)):
+        assert not any(part in output for part in ("hunter2", "\x1b", "\\u001b"))
+
+
+@pytest.mark.parametrize(
+    ("given", "advertised", "is_allowed"),
+    [
+        ("https://a:1", "https://b:1", True),
+        ("https://a:1", "http://b:1", False),
+        ("https://127.0.0.1:1", "http://127.0.0.1:2", False),
+        ("http://127.0.0.1:1", "http://b:1", False),
+        ("unix:///socket", "http://b:1", False),
+        ("http://a:1", "http://localhost:1", False),
+        ("http://a:1", "http://b:1", True),
+        ("http://127.0.0.1:1", "http://localhost:2", True),
+    ],
+)
+def test_which_advertised_urls_receive_the_token(given, advertised, is_allowed):
+    assert may_receive_token(advertised, [given]) is is_allowed
+
+
+def test_only_known_flags_of_a_command_line_are_kept():
+    def flags(line):
+        return parse_command_line(json.dumps({"cmdline": line.split()}))
+
+    found = flags(
+        "etcd -election-timeout 5000 --discovery-password=hunter2 --trusted-ca-file=ca --listen-peer-urls=a"
+    )
+    assert found == {"election-timeout": "5000", "client-cert-auth": "true", "listen-peer-urls": "a"}
+    assert flags("etcd --election-timeout=5000 --config-file etcd.yml") == {}
+
+
+@pytest.mark.parametrize(
+    "text", ["", "<html>", 'etcd_server_id{server_id="xyz"} 1', "etcd_server_has_leader yes"]
+)
+def test_other_pages_are_not_taken_for_metrics(text):
+    with pytest.raises(ValueError, match=r"member|invalid literal|convert"):
+        parse_metrics(text)
