@@ -161,7 +161,9 @@ class Server:
         host.observer = statistics
         runtime.connect(self._disk, statistics or transport, transport, self.peers.calls)
         self.api = host.api = runtime.api
-        self._console = Console(config, self.api, time.time_ns) if config.has_console else None
+        self._console = (
+            Console(config, self.api, time.time_ns, self._metric_families) if config.has_console else None
+        )
         self._routes = {
             **(V2Api(self.api, statistics).routes() if statistics is not None else {}),
             **(self._console.routes() if self._console is not None else {}),

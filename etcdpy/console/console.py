@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.cluster.urls import is_loopback
 from etcdpy.console.activity import INTERVAL_S, Activity
+from etcdpy.console.findings import Findings
 from etcdpy.console.member_calls import MemberCalls
 from etcdpy.console.pages import find_page
 from etcdpy.console.usage import scan_usage
@@ -20,10 +21,11 @@ from etcdpy.rpc.http.gateway import metadata_of, rpc_error_response
 from etcdpy.rpc.http.gateway_call import GatewayCall
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from etcdpy.config.settings import Config
     from etcdpy.http1.messages import Handler, Request
+    from etcdpy.metrics import Family
     from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.member_view import MemberView
     from etcdpy.rpc.port.listeners import Listeners
@@ -41,10 +43,18 @@ class Console:
 
     Args:
         unix_ns: wall-clock time.
+        families: the metrics of the member.
     """
 
-    def __init__(self, config: Config, member: MemberView, unix_ns: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        config: Config,
+        member: MemberView,
+        unix_ns: Callable[[], int],
+        families: Callable[[], Iterable[Family]] = tuple,
+    ) -> None:
         self._activity = Activity(member, unix_ns)
+        self._findings = Findings(config, member, families)
         self._member = member
         self._member_calls = MemberCalls(config, member)
         self._access = HttpAccess(config, member)
@@ -56,6 +66,7 @@ class Console:
 
     async def stop(self) -> None:
         """Close the connections to other members."""
+        await self._findings.close()
         await self._member_calls.close()
 
     def routes(self) -> dict[str, Handler]:
@@ -116,6 +127,8 @@ class Console:
             return await self._member_calls.forward(member_id, method, body, token_of(call))
         if name == "activity":
             response = self._show_activity(call)
+        elif name == "findings":
+            response = await self._show_findings(call)
         elif name == "versions":
             response = self._list_versions(call, *_parse_versions_request(body))
         elif name == "usage":
@@ -129,6 +142,13 @@ class Console:
         if self._member.state.auth.is_enabled:
             user_info(self._member, call)
         return {"samples": list(self._activity.samples)}
+
+    async def _show_findings(self, call: Call) -> dict[str, object]:
+        """Return the report of `etcdpyctl doctor`, to every user. All may read statuses and metrics."""
+        if not self._member.state.auth.is_enabled:
+            return await self._findings.report(None)
+        user_info(self._member, call)
+        return await self._findings.report(token_of(call))
 
     def _list_versions(self, call: Call, key: bytes, before: int) -> dict[str, object]:
         """Return versions of a key, newest first. `next` is the field `before` for the next page.

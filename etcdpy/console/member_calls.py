@@ -19,6 +19,7 @@ from etcdpy.rpc.grpc.permissions import GATEWAY_MARK
 from etcdpy.rpc.http.gateway_json import decode, encode
 
 if TYPE_CHECKING:
+    from etcdpy.client import Tls
     from etcdpy.client.async_transport import AsyncTransport
     from etcdpy.config.settings import Config
     from etcdpy.rpc.grpc.member_view import MemberView
@@ -104,19 +105,25 @@ class MemberCalls:
         raise RpcError(Code(error.code.value[0]), text)
 
     def _transport(self, url: str) -> AsyncTransport:
-        from etcdpy.client import Settings, Tls
+        from etcdpy.client import Settings
         from etcdpy.client.async_transport import AsyncTransport
 
         if url not in self._transports:
-            config = self._config
-            tls = Tls(
-                # --trusted-ca-file is only set if clients need a certificate. The peer port's CA identifies
-                # members, too.
-                ca=config.trusted_ca_file or config.peer_trusted_ca_file or None,
-                cert=config.client_cert_file or config.cert_file or None,
-                key=config.client_key_file or config.key_file or None,
-                # Certificates of --auto-tls are signed by nobody.
-                verify=bool(config.cert_file) or not config.auto_tls,
-            )
+            tls = client_tls(self._config)
             self._transports[url] = AsyncTransport(Settings(endpoints=(url,), tls=tls))
         return self._transports[url]
+
+
+def client_tls(config: Config) -> Tls:
+    """Return the TLS settings with which this member calls the client ports of others."""
+    from etcdpy.client import Tls
+
+    return Tls(
+        # --trusted-ca-file is only set if clients need a certificate. The peer port's CA identifies members,
+        # too.
+        ca=config.trusted_ca_file or config.peer_trusted_ca_file or None,
+        cert=config.client_cert_file or config.cert_file or None,
+        key=config.client_key_file or config.key_file or None,
+        # Certificates of --auto-tls are signed by nobody.
+        verify=bool(config.cert_file) or not config.auto_tls,
+    )

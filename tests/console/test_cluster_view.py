@@ -75,7 +75,9 @@ def test_members_of_a_cluster(etcd_cluster: Cluster, new_page: Callable[..., Pag
     etcd_cluster.kill(leader)
     page.clock.fast_forward(3000)
     expect(page.get_by_role("row", name=leader.name)).to_contain_text("Connection refused")
-    expect(page.get_by_text("2 of 3 voting members respond. It stops working if one fails.")).to_be_visible()
+    expect(page.get_by_text("2 of 3 voting members work. It stops working if one fails.")).to_be_visible()
+    expect(page.get_by_role("heading", name="The cluster needs attention")).to_be_visible()
+    expect(page.get_by_text(f"dead-member: {leader.name}")).to_contain_text("nothing listens")
 
 
 def test_a_member_that_fails_and_returns(page: Page, etcd: Etcd) -> None:

@@ -55,6 +55,7 @@ RIGHTS = {
     "auth/user/list": PERMITTED,
     "auth/user/revoke": PERMITTED,
     "cluster/member/list": USERS,
+    "findings": USERS,
     "kv/compaction": PERMITTED,
     "kv/deleterange": PERMITTED,
     "kv/range": PERMITTED,

@@ -92,7 +92,7 @@ def test_every_view_works_with_a_member_down(
         for view, text in (
             ("Watch", "Watching from revision"),
             ("Leases", "1 lease"),
-            ("Cluster", "2 of 3 voting members respond."),
+            ("Cluster", "2 of 3 voting members work."),
             ("Users", "Authentication is enabled"),
         ):
             page.get_by_role("navigation").get_by_role("link", name=view).click()

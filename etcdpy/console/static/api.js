@@ -62,8 +62,8 @@ export async function callMember(memberId, method, request = {}, signal = undefi
 }
 
 /** Call a method of the console's own server part. */
-export async function callConsole(method, request = {}, signal = undefined) {
-  return post(method, request, {signal}, (response) => response.json());
+export async function callConsole(method, request = {}, signal = undefined, timeoutMs = 0) {
+  return post(method, request, {signal, timeoutMs}, (response) => response.json());
 }
 
 /** Call a method of the gateway that returns a stream, and yield its messages. */

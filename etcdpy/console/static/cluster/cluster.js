@@ -1,4 +1,4 @@
-// Reads the state of all members and judges the health of the cluster.
+// Reads the state of all members.
 
 import {call, callMember} from "../api.js";
 
@@ -76,24 +76,6 @@ export class Cluster {
     const alarms = texts.map((text) => ALARM.exec(text)).filter(Boolean);
     const unique = new Map(alarms.map(([, memberId, type]) => [`${memberId} ${type}`, {memberId, type}]));
     return [...unique.values()];
-  }
-
-  /** Whether a member does not respond or reports an error. */
-  get hasProblem() {
-    return this.members.some(({ID}) => {
-      const {status, error} = this.reports.get(ID) ?? {};
-      return error || (status && otherErrors(status).length);
-    });
-  }
-
-  /** Number of voting members, of those that respond, and how many more may fail. Null until all were asked. */
-  get health() {
-    const voters = this.members.filter(({isLearner}) => !isLearner);
-    if (!voters.length || voters.some(({ID}) => !this.reports.has(ID))) {
-      return null;
-    }
-    const responding = voters.filter(({ID}) => this.status(ID)).length;
-    return {voters: voters.length, responding, spare: responding - Math.floor(voters.length / 2) - 1};
   }
 }
 

@@ -1,5 +1,6 @@
 // The view of the cluster: its health, its members, and the recent activity of the member that serves this page.
 
+import {callConsole} from "../api.js";
 import {button, element, notify, refreshChildren, replaceChildren} from "../dom.js";
 import {repeat} from "../repeat.js";
 import {MEMBER_ACTIONS, compact, disarm} from "./actions.js";
@@ -10,13 +11,16 @@ import {downloadSnapshot} from "./snapshot.js";
 import {summary} from "./summary.js";
 
 const PAUSE_MS = 3000;
+const FINDINGS_TIMEOUT_MS = 30000;
 
 /** Show the view until the person leaves it. */
 export async function show(container, _parameters, signal) {
   const health = element("section", {role: "status", "aria-label": "Health"});
   const activity = element("section", {class: "charts", "aria-label": "Recent activity"});
+  let report = null;
+  const showReport = () => refreshChildren(health, summary(report, cluster, (alarm) => run(disarm, alarm)));
   const cluster = new Cluster(() => {
-    refreshChildren(health, summary(cluster, (alarm) => run(disarm, alarm)));
+    showReport();
     table.refresh();
   }, signal);
   const table = new MemberTable(cluster, MEMBER_ACTIONS, run);
@@ -43,10 +47,13 @@ export async function show(container, _parameters, signal) {
       await cluster.refresh();
       const charts = await activityCharts(signal);
       replaceChildren(activity, element("h2", {}, `Activity of ${cluster.name(cluster.servingId)}`), charts);
+      report = await callConsole("findings", {}, signal, FINDINGS_TIMEOUT_MS);
+      showReport();
     } catch (error) {
       if (signal.aborted || error.needsSignIn) {
         throw error;
       }
+      report = null;
       refreshChildren(
         health,
         element("h1", {class: "health bad"}, "The state of the cluster cannot be read"),

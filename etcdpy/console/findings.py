@@ -1,0 +1,80 @@
+"""Runs the examination of `etcdpyctl doctor` for the view of the cluster.
+
+It blocks, so it runs in threads. The serving member is read directly, because it may be unable to connect to
+its own advertised URL.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.console.member_calls import client_tls
+from etcdpy.doctor import threads
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from etcdpy.config.settings import Config
+    from etcdpy.doctor.observations import Port
+    from etcdpy.metrics import Family
+    from etcdpy.rpc.grpc.member_view import MemberView
+
+STEP_S: Final = 2.0
+EXAMINATIONS_MAX: Final = 2
+# How long a handshake without a certificate is remembered. Members log each one that they refuse.
+HANDSHAKES_S: Final = 60.0
+
+
+class Findings:
+    """Examines the cluster with the token of the caller. Callers with the same token share a report.
+
+    Args:
+        families: the metrics of this member.
+    """
+
+    def __init__(self, config: Config, member: MemberView, families: Callable[[], Iterable[Family]]) -> None:
+        self._config = config
+        self._member = member
+        self._families = families
+        self._running: dict[str | None, asyncio.Task[dict[str, object]]] = {}
+        self._slots = asyncio.Semaphore(EXAMINATIONS_MAX)
+        self._ports: dict[str, Port | None] = {}
+        self._ports_since = -math.inf
+
+    async def report(self, token: str | None) -> dict[str, object]:
+        """Return the report as JSON."""
+        if token not in self._running:
+            self._running[token] = task = asyncio.create_task(self._run(token))
+            task.add_done_callback(lambda _: self._running.pop(token))
+        return await asyncio.shield(self._running[token])
+
+    async def close(self) -> None:
+        """Stop waiting for the examinations. Their threads end at their time limits."""
+        tasks = list(self._running.values())
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _run(self, token: str | None) -> dict[str, object]:
+        async with self._slots:
+            if time.monotonic() - self._ports_since > HANDSHAKES_S:
+                self._ports, self._ports_since = {}, time.monotonic()
+            return await asyncio.wrap_future(threads.start(self._examine, asyncio.get_running_loop(), token))
+
+    def _examine(self, loop: asyncio.AbstractEventLoop, token: str | None) -> dict[str, object]:
+        # The imports are here because they take a fifth of a second.
+        from etcdpy.client.settings import Settings
+        from etcdpy.console.local_source import LocalSource
+        from etcdpy.doctor.gathering import gather
+        from etcdpy.doctor.report import report_json
+        from etcdpy.doctor.rules import judge
+        from etcdpy.doctor.sources import Access
+
+        local = LocalSource(self._config, self._member, self._families, loop, STEP_S)
+        tls = client_tls(self._config)
+        settings = Settings(endpoints=(local.url,), token=token, tls=tls, timeout=STEP_S, dial_timeout=STEP_S)
+        access = Access(settings, uses_certificate_user=False, ports=self._ports)
+        return report_json(judge(gather(access, local)))

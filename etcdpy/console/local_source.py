@@ -1,0 +1,108 @@
+"""Lets an examination in another thread read the member of this process, through its event loop."""
+
+from __future__ import annotations
+
+from concurrent.futures import Future
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final, TypeVar
+
+import grpc
+
+from etcdpy.client.errors import DeadlineExceeded, Unavailable
+from etcdpy.doctor.certificates import certificates_in
+from etcdpy.doctor.metrics import parse_metrics
+from etcdpy.doctor.observations import ClockOffset, Contact, Port
+from etcdpy.doctor.threads import complete
+from etcdpy.metrics import exposition
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable, Iterable
+
+    from google.protobuf.message import Message
+
+    from etcdpy.client.rpcs import UnaryRpc
+    from etcdpy.config.settings import Config
+    from etcdpy.metrics import Family
+    from etcdpy.rpc.grpc.member_view import MemberView
+
+T = TypeVar("T")
+Request = TypeVar("Request", bound="Message")
+Response = TypeVar("Response", bound="Message")
+
+# Ends the thread if the event loop has stopped.
+LOOP_WAIT_S: Final = 30.0
+
+
+class LocalSource:
+    """The `Source` for this member. The caller's rights have to be checked before."""
+
+    def __init__(
+        self,
+        config: Config,
+        member: MemberView,
+        families: Callable[[], Iterable[Family]],
+        loop: asyncio.AbstractEventLoop,
+        timeout_s: float,
+    ) -> None:
+        self._config = config
+        self._member = member
+        self._families = families
+        self._loop = loop
+        self._timeout_s = timeout_s
+        # The most protected URL stands for the member, because it decides which others receive the token.
+        self.url: str = max(config.advertise_client_urls, key=lambda url: (url.is_secure, not url.is_local))
+
+    def connect(self) -> Contact:
+        """Return the status."""
+        return Contact(url=self.url, status=self._read(self._status))
+
+    def call(self, rpc: UnaryRpc[Request, Response], request: Request, token: str) -> Response:
+        """Call Status or MemberList. Raises EtcdError."""
+        if isinstance(request, pb.MemberListRequest) and request.linearizable:
+            self._confirm_read()
+        read: Callable[[], Message] = self._status if isinstance(request, pb.StatusRequest) else self._members
+        return rpc.response.FromString(self._read(read).SerializeToString())
+
+    def is_auth_enabled(self) -> bool:
+        """Return whether keys need a login."""
+        return self._read(lambda: self._member.state.auth.is_enabled)
+
+    def with_details(self, contact: Contact) -> Contact:
+        """Add the metrics, the clock and the certificate."""
+        metrics = parse_metrics(self._read(lambda: exposition(self._families())))
+        certificates = certificates_in(self._config.cert_file, self._config.trusted_ca_file)
+        needs_certificate = metrics.flags["client-cert-auth"] == "true"
+        port = Port(certificates=certificates, needs_certificate=needs_certificate) if certificates else None
+        return replace(contact, metrics=metrics, clock=ClockOffset(), port=port)
+
+    def with_exact_clock(self, contact: Contact) -> Contact:
+        """Return the contact unchanged: this member has the clock of the examination."""
+        return contact
+
+    def _status(self) -> pb.StatusResponse:
+        member = self._member
+        status = pb.StatusResponse.FromString(member.status())
+        status.header.cluster_id, status.header.member_id = member.cluster_id, member.member_id
+        status.header.revision = member.state.store.revision
+        return status
+
+    def _members(self) -> pb.MemberListResponse:
+        return pb.MemberListResponse(members=self._member.member_list())
+
+    def _confirm_read(self) -> None:
+        confirmed: Future[Exception | None] = Future()
+        self._read(lambda: self._member.confirm_read(confirmed.set_result))
+        try:
+            error = confirmed.result(self._timeout_s)
+        except TimeoutError:
+            raise DeadlineExceeded("", grpc.StatusCode.DEADLINE_EXCEEDED) from None
+        if error is not None:
+            raise Unavailable(str(error), grpc.StatusCode.UNAVAILABLE)
+
+    def _read(self, read: Callable[[], T]) -> T:
+        """Call a function on the event loop, and wait for its result."""
+        future: Future[T] = Future()
+        self._loop.call_soon_threadsafe(complete, future, read)
+        return future.result(LOOP_WAIT_S)

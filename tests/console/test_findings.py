@@ -1,0 +1,47 @@
+"""The findings that the console shows are those of `etcdpyctl doctor`."""
+
+import asyncio
+import json
+
+from etcdpy import embed
+from etcdpy.client import AsyncClient, rpcs
+from etcdpy.cluster.urls import Url
+from etcdpy.config.settings import Config
+from etcdpy.http1.client import HttpClient
+from etcdpy.logs.logger import Logger
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.testing.ports import free_ports
+from tests.support.inprocess import run
+
+
+def test_a_member_examines_itself_without_its_advertised_url(tmp_path):
+    async def scenario():
+        config = Config.for_test(tmp_path)
+        config.advertise_client_urls = (Url(f"http://127.0.0.1:{free_ports(1)[0]}"),)
+        config.bcrypt_cost, config.unsafe_no_fsync = 4, True
+        server = await embed.start(config, Logger.silent())
+        url, http = server.client_urls[0], HttpClient()
+
+        async def findings():
+            response = await http.request("POST", url, "/console/findings", b"{}", seconds=30)
+            return json.loads(response.body)
+
+        try:
+            async with AsyncClient(url) as client:
+                first, second = await asyncio.gather(findings(), findings())
+                assert (first["status"], first["findings"], first["unchecked"]) == ("healthy", [], [])
+                assert second["members"][0]["role"] == "leader"
+
+                alarm = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=1, alarm=pb.NOSPACE)
+                await client.call(rpcs.ALARM, alarm)
+                assert [one["code"] for one in (await findings())["findings"]] == ["alarm-nospace"]
+
+                await client.user_add("root", "secret")
+                await client.user_grant_role("root", "root")
+                await client.auth_enable()
+                assert (await findings())["message"] == "etcdserver: user name is empty"
+        finally:
+            await http.close()
+            await server.stop()
+
+    run(scenario())
