@@ -15,6 +15,7 @@ from etcdpy.client.errors import (
     TEXT_OLD_AUTH_REVISION,
     TEXT_USER_EMPTY,
     AuthFailed,
+    Cancelled,
     DeadlineExceeded,
     EtcdError,
     Unavailable,
@@ -65,13 +66,13 @@ class _Visit:
     token: str = ""
 
     def ask_status(self) -> None:
-        """Replace the status. If the call fails, an earlier one stays."""
+        """Replace the status. If the call fails, an earlier one stays, unless the token is the cause."""
         assert self.source is not None
         try:
             status = self.source.call(rpcs.STATUS, pb.StatusRequest(), self.token)
         except EtcdError as error:
-            if self.contact.status is None:
-                self.contact = replace(self.contact, refusal=_error_text(error))
+            if self.contact.status is None or error.text in AUTH_ERRORS:
+                self.contact = replace(self.contact, status=None, refusal=_error_text(error))
         else:
             self.contact = replace(self.contact, status=status, refusal="")
 
@@ -82,7 +83,7 @@ class _Visit:
         try:
             self.source.call(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True), self.token)
         except EtcdError as error:
-            read_s = None if error.text in AUTH_ERRORS else math.inf
+            read_s = math.inf if isinstance(error, DeadlineExceeded | Unavailable | Cancelled) else None
         else:
             read_s = time.monotonic() - started
         self.contact = replace(self.contact, read_s=read_s)
@@ -162,6 +163,8 @@ class _Examination:
             return None
         except EtcdError as error:
             return Failure(Cause.LOGIN_REFUSED, error.text)
+        if not (self._token.isascii() and self._token.isprintable()):
+            return Failure(Cause.LOGIN_REFUSED, "the token has a line break or another invalid character")
         for visit in connected:
             visit.token = self._token
         threads.map_at_once(_Visit.ask_status, connected)

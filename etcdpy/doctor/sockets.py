@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 # The metrics of etcd with --metrics=extensive have less than 1 MB.
 PAGE_BYTES_MAX: Final = 8 << 20
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.\d (\d{3})")
+_LENGTH: Final = re.compile(rb"^content-length: *(\d{1,12})", re.IGNORECASE | re.MULTILINE)
 _DATE: Final = re.compile(rb"^date: *(.*)$", re.IGNORECASE | re.MULTILINE)
 
 
@@ -146,7 +147,7 @@ class Dialer:
         return Page(body.decode("utf-8", "replace"), clock)
 
     def _exchange(self, connection: socket.socket, path: str, timeout_s: float) -> bytes:
-        """Send a request in HTTP/1.0, whose response has no chunks and ends with the connection."""
+        """Send a request in HTTP/1.0, whose response has no chunks."""
         end = time.monotonic() + timeout_s
         connection.sendall(f"GET {path} HTTP/1.0\r\nHost: {self._authority}\r\n\r\n".encode())
         response = bytearray()
@@ -156,7 +157,7 @@ class Dialer:
             connection.settimeout(left_s)
             data = connection.recv(1 << 16)
             response += data
-            if not data or not response.startswith(b"HTTP/"[: len(response)]):
+            if not data or not response.startswith(b"HTTP/"[: len(response)]) or _is_complete(response):
                 return bytes(response)
         raise ConnectionError(f"{path} is larger than {PAGE_BYTES_MAX >> 20} MiB")
 
@@ -190,6 +191,13 @@ def is_local(url: str) -> bool:
 def unix_s() -> float:
     """Return the time of this machine's clock."""
     return time.time_ns() / 1e9
+
+
+def _is_complete(response: bytearray) -> bool:
+    """Return whether a response has its announced length. etcd's peer port closes only after 5 s."""
+    head_bytes = response.find(b"\r\n\r\n")
+    length = _LENGTH.search(response, 0, max(head_bytes, 0))
+    return length is not None and len(response) >= head_bytes + 4 + int(length[1])
 
 
 def _parse_date(head: bytes) -> int | None:

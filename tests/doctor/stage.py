@@ -104,6 +104,13 @@ class Stage:
         self.stack.enter_context(server)
         return url
 
+    def secure_peer_server(self, identity):
+        """Return a started server with this certificate on its peer port, and the URL of that."""
+        url = f"https://127.0.0.1:{free_ports(1)[0]}"
+        names = ("--listen-peer-urls", "--initial-advertise-peer-urls", "--initial-cluster=default")
+        flags = (*(f"{name}={url}" for name in names), *self.shared.authority.peer_flags(identity))
+        return self.server(*flags), url
+
     def cluster(self, *flags, kinds=(), relayed=False):
         """Return a cluster that has a leader, by default of three members."""
         kinds, directory = kinds or [self.kind] * 3, next(self._directories)

@@ -163,13 +163,7 @@ def expiring(stage, port):
     short = stage.shared.issued(-80, 10)
     if port == "client":
         return stage.secure_server(short), f"--cacert={authority.ca}"
-    url = f"https://127.0.0.1:{free_ports(1)[0]}"
-    urls = (
-        f"--listen-peer-urls={url}",
-        f"--initial-advertise-peer-urls={url}",
-        f"--initial-cluster=default={url}",
-    )
-    return (stage.server(*urls, *authority.peer_flags(short)).endpoint,)
+    return (stage.secure_peer_server(short)[0].endpoint,)
 
 
 def open_port(stage, port):

@@ -5,9 +5,10 @@ import socket
 
 import pytest
 
+from etcdpy.client import Client, Tls
 from etcdpy.testing.ports import free_ports
 from tests.doctor.stage import IMPATIENT, codes, identity_flags
-from tests.support.console import PASSWORD
+from tests.support.console import PASSWORD, enable_auth
 from tests.support.pki import Authority
 
 pytestmark = pytest.mark.cluster
@@ -47,6 +48,20 @@ def metrics_port(stage):
 def old_tls(stage, *flags):
     guard = (f"--trusted-ca-file={stage.shared.authority.ca}", "--tls-max-version=TLS1.2")
     return stage.secure_server(stage.shared.authority.member(), *guard), trusting(stage), *flags
+
+
+def certificate_and_token(stage):
+    authority = stage.shared.authority
+    url = stage.secure_server(authority.member(), f"--trusted-ca-file={authority.ca}", "--client-cert-auth")
+    root = authority.client("root")
+    with Client(url, tls=Tls(ca=authority.ca, cert=root.cert, key=root.key)) as client:
+        enable_auth(client)
+    return url, trusting(stage), *identity_flags(root), "--auth-jwt-token=hunter2.1"
+
+
+def secure_peer_port(stage):
+    member = stage.shared.authority.member()
+    return stage.secure_peer_server(member)[1], trusting(stage), *identity_flags(member), "--dial-timeout=2s"
 
 
 def trouble(cause, prepare, *marks, name=""):
@@ -96,6 +111,11 @@ TROUBLES = [
     trouble("login-required", lambda s: (s.shared.plain.endpoint,)),
     trouble("login-refused", lambda s: (s.shared.plain.endpoint, "--user=root:hunter2")),
     trouble("login-refused", lambda s: (s.shared.plain.endpoint, "--auth-jwt-token=hunter2.1"), name="token"),
+    trouble(
+        "login-refused", lambda s: (s.shared.plain.endpoint, "--auth-jwt-token=hunter2\né"), name="no token"
+    ),
+    trouble("login-refused", certificate_and_token, slow, name="token beside a user's certificate"),
+    trouble("peer-port", secure_peer_port, slow, name="peer port with TLS"),
 ]
 
 
