@@ -9,12 +9,16 @@ compaction costs what it removes. A tombstone is removed with its own link; thos
 revision of the compaction before. The records of a key are removed oldest first, so a snapshot between two
 steps never has a put without the tombstone that followed it.
 
+Neighbouring links may name records anywhere in the file, and a flush writes each page that has changed. So
+the records of a *window* of links are removed in their own order, which writes a page once for all of them.
+
 Readers see the compaction at once; the records are removed in the background. `scheduledCompactRev` is stored
-with the request and `finishedCompactRev` at the end. A link is removed in the same step as its record, so a
-member that stops halfway continues with the links that are left.
+with the request and `finishedCompactRev` at the end. A link is removed after its record, so a member that
+stops halfway continues with the links that are left.
 """
 
 from collections.abc import Iterator
+from heapq import merge
 from typing import Final
 
 from etcdpy.backend import Backend, Bucket
@@ -26,7 +30,7 @@ from etcdpy.mvcc.compaction_hash import (
     record_digest,
 )
 from etcdpy.mvcc.errors import CorruptStore
-from etcdpy.mvcc.key_index import Row, forget, replaced_record
+from etcdpy.mvcc.key_index import TOMBSTONE_BYTES, Row, forget, replaced_record
 from etcdpy.mvcc.metrics import StoreMetrics
 from etcdpy.mvcc.record_pages import PAGE_BYTES, record_pages
 from etcdpy.mvcc.records import (
@@ -48,6 +52,8 @@ FINISHED: Final = b"finishedCompactRev"
 NOTHING_COMPACTED: Final = -1
 # A large compaction reads at most so many records for its hash, for each one that it removes.
 TAIL_ROWS_PER_LINK: Final = 8
+# The pages of links whose records are sorted together. With 1,000 links in a page, that takes 18 MB.
+WINDOW_RUNS_MAX: Final = 1024
 
 
 class Compaction:
@@ -77,6 +83,7 @@ class Compaction:
         self._is_resumed = is_resumed
         self._hash = CompactionHash(previous, revision)
         self._end = encode_main(revision + 1)
+        self._position: bytes | None = b""  # of the next window in LINKS
         self._rows_max = 1
         self._digests: list[bytes] = []  # of the current step
         self._steps = self._run()
@@ -94,10 +101,8 @@ class Compaction:
             self._hashes.drop_digests(self.revision)
         else:
             yield from self._read_tail_if_large()
-        position: bytes | None = b""
-        while position is not None:
-            position = self._remove_linked(position)
-            yield True
+        while self._position is not None:
+            yield from self._remove_window()
         yield from self._remove_unlinked_tombstones()
         if not self._is_resumed:
             yield from self._find_survivor()
@@ -124,24 +129,50 @@ class Compaction:
         self._hash.tail = tail
         self._hashes.drop_digests(self.revision)
 
-    def _remove_linked(self, start: bytes) -> bytes | None:
-        """Remove the next links with their records. Return the start of the next step, None at the end."""
-        backend = self._backend
-        links, position = backend.page(_LINKS, start, self._end, self._rows_max)
-        kept_tombstones = encode_main(self.revision)
+    def _remove_window(self) -> Iterator[bool]:
+        """Remove the next links, and before them the records that they name."""
+        start = self._position
+        runs: list[bytes] = []
+        while self._position is not None and len(runs) < min(self._rows_max, WINDOW_RUNS_MAX):
+            links, self._position = self._backend.value_page(
+                _LINKS, self._position, self._end, self._rows_max
+            )
+            runs.append(_pack_sorted([replaced_record(link) for link in links]))
+            yield True
+        records = iter(merge(*[_unpack(run) for run in runs]))
+        while self._remove_replaced(records):
+            yield True
+        while start is not None:
+            start = self._remove_links(start, self._position or self._end)
+            yield True
+
+    def _remove_replaced(self, records: Iterator[bytes]) -> bool:
+        """Remove the next records. Return whether there were any."""
         needs_digests = self._hashes.has_digests(self.revision)
+        count = read_bytes = 0
+        for record in records:
+            if not (needs_digests or self._is_resumed or is_tombstone(record)):  # it cannot be gone already
+                self._remove(record)
+            elif (data := self._backend.get(_KEY, record)) is not None:
+                read_bytes += len(data)
+                if needs_digests:
+                    self._digests.append(record_digest(record, data))
+                self._remove(record)
+            count += 1
+            if count >= self._rows_max or read_bytes > PAGE_BYTES:
+                break
+        return count > 0
+
+    def _remove_links(self, start: bytes, end: bytes) -> bytes | None:
+        """Remove the next links with their tombstones. Return the start of the next step, None at the end."""
+        backend = self._backend
+        links, position = backend.page(_LINKS, start, end, self._rows_max)
+        kept_tombstones = encode_main(self.revision)
         read_bytes = 0
-        for revision, link in links:
+        for revision, _ in links:
             if read_bytes > PAGE_BYTES:
                 return revision
             backend.delete(_LINKS, revision)
-            record = replaced_record(link)
-            if not needs_digests and not is_tombstone(record):  # only a tombstone may be gone already
-                self._remove(record)
-            elif (data := backend.get(_KEY, record)) is not None:
-                read_bytes += len(data)
-                self._digests.append(record_digest(record, data))
-                self._remove(record)
             if revision < kept_tombstones:
                 record = revision + TOMBSTONE_MARK
                 if (data := backend.get(_KEY, record)) is not None:
@@ -282,6 +313,16 @@ class Compactor:
         )
         self.finished_revision = compaction.revision
         self._backend.put(Bucket.META, FINISHED, encode_revision(compaction.revision))
+
+
+def _pack_sorted(records: list[bytes]) -> bytes:
+    """Return keys of KEY in order, each with a zero byte in place of a missing tombstone mark."""
+    return b"".join(sorted([record.ljust(TOMBSTONE_BYTES, b"\x00") for record in records]))
+
+
+def _unpack(run: bytes) -> Iterator[bytes]:
+    for start in range(0, len(run), TOMBSTONE_BYTES):
+        yield run[start : start + (TOMBSTONE_BYTES if run[start + REVISION_BYTES] else REVISION_BYTES)]
 
 
 def _stored_revision(backend: Backend, name: bytes) -> int:

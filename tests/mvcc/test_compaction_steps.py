@@ -67,7 +67,7 @@ def test_the_next_compaction_removes_a_tombstone_and_its_index_entry(disk: "Disk
     assert list(disk.backend.items(Bucket.LINKS)) == []
 
 
-@pytest.mark.parametrize("flushed_steps", range(12))
+@pytest.mark.parametrize("flushed_steps", range(22))
 @pytest.mark.parametrize("lost_steps", [0, 2])
 def test_compaction_resumes_after_a_crash_at_any_step(
     disk: "Disk", flushed_steps: int, lost_steps: int
@@ -89,6 +89,18 @@ def test_compaction_resumes_after_a_crash_at_any_step(
     linked = [decode_revision(row) for row, _ in disk.backend.items(Bucket.LINKS)]
     assert linked == [Revision(12, sub) for sub in range(3)]
     assert not disk.reopen().compactor.is_pending
+
+
+def test_each_step_removes_neighbouring_records(disk: "Disk") -> None:
+    """Otherwise each flush would write pages all over the file."""
+    for stride in (1, 37):
+        for number in range(100):
+            disk.put(b"%d" % (number * stride % 100))
+    disk.store.compact(disk.store.revision)
+    while disk.store.compactor.step(10):
+        left = records(disk)
+        assert left == [Revision(main) for main in range(left[0].main, 202)]
+    assert len(records(disk)) == 100
 
 
 def test_writes_between_compaction_steps(disk: "Disk") -> None:
