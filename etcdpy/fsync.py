@@ -22,7 +22,9 @@ if TYPE_CHECKING:
 # Errors of a file system that lacks an operation, for example SMB. Any other error means that data is lost.
 UNSUPPORTED: Final = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL)
 
-BACKGROUND_INTERVAL_S: Final = 0.5
+BACKGROUND_INTERVAL_S: Final = 0.05
+PIECE_BYTES: Final = 4 << 20
+_WRITE_AND_WAIT: Final = 7  # all three flags of Linux's `sync_file_range`
 
 
 def sync_file(descriptor: int) -> None:
@@ -59,14 +61,16 @@ def sync_name(path: Path) -> None:
 
 
 class BackgroundSync:
-    """Syncs a growing file from time to time during a `with` block.
+    """Writes a growing file to disk in pieces, during a `with` block and at its end. A sync has to follow.
 
-    The disk then works beside the writer, and the sync that has to follow the block has little left to do.
+    The disk then works beside the writer. And the log of a member on the same disk waits for one piece, where
+    it would wait for the whole file behind a single sync.
     """
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._ended = Event()
+        self._is_abandoned = False
         self._error: OSError | None = None
         self._worker = Thread(target=self._run, name="background-sync", daemon=True)
 
@@ -74,6 +78,7 @@ class BackgroundSync:
         self._worker.start()
 
     def __exit__(self, kind: object, *_exception: object) -> None:
+        self._is_abandoned = kind is not None
         self._ended.set()
         self._worker.join()
         # The system may report lost data to only one sync.
@@ -82,10 +87,37 @@ class BackgroundSync:
 
     def _run(self) -> None:
         try:
-            while not self._ended.wait(BACKGROUND_INTERVAL_S):
-                sync_path(self._path)
+            with self._path.open("r+b", buffering=0) as file:
+                self._follow(file.fileno())
         except OSError as error:
             self._error = error
+
+    def _follow(self, descriptor: int) -> None:
+        start, is_complete = 0, False
+        while not self._is_abandoned:
+            if start + PIECE_BYTES <= os.fstat(descriptor).st_size:
+                if not _write_piece(descriptor, start):
+                    return
+                start += PIECE_BYTES
+            elif is_complete:
+                return
+            else:
+                is_complete = self._ended.wait(BACKGROUND_INTERVAL_S)
+
+
+def _write_piece(descriptor: int, start: int) -> bool:
+    """Pass `PIECE_BYTES` of a file to the drive. Return False if the system cannot do that."""
+    if sys.platform != "linux":
+        return False
+    import ctypes  # slow to import, and rarely needed
+
+    write = ctypes.CDLL(None, use_errno=True).sync_file_range
+    if write(descriptor, ctypes.c_int64(start), ctypes.c_int64(PIECE_BYTES), _WRITE_AND_WAIT) == 0:
+        return True
+    number = ctypes.get_errno()
+    if number in (errno.ENOSYS, errno.EPERM, *UNSUPPORTED):
+        return False
+    raise OSError(number, os.strerror(number))
 
 
 def _try_full_sync(descriptor: int) -> bool:

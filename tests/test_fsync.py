@@ -5,7 +5,7 @@ import errno
 import fcntl
 import os
 import signal
-import threading
+import sys
 
 import pytest
 
@@ -109,13 +109,25 @@ def test_a_new_name_tolerates_an_unreadable_directory_but_no_disk_error(mac, tmp
 
 
 def test_background_sync_reports_its_error_at_the_end(tmp_path, monkeypatch):
-    called = threading.Event()
+    def fail(_descriptor, _start):
+        raise OSError(errno.EIO, "lost")
 
-    def fail(path):
-        called.set()
-        raise OSError(errno.EIO, "lost", path)
+    monkeypatch.setattr(fsync, "_write_piece", fail)
+    (path := tmp_path / "file").touch()
+    with pytest.raises(OSError, match="lost"), fsync.BackgroundSync(path):
+        os.truncate(path, fsync.PIECE_BYTES)
 
-    monkeypatch.setattr(fsync, "BACKGROUND_INTERVAL_S", 0)
-    monkeypatch.setattr(fsync, "sync_path", fail)
-    with pytest.raises(OSError, match="lost"), fsync.BackgroundSync(tmp_path):
-        called.wait()
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux writes parts of a file")
+def test_background_sync_leaves_less_than_a_piece_to_the_last_sync(tmp_path, monkeypatch):
+    write_piece, written = fsync._write_piece, []
+
+    def record(descriptor, start):
+        written.append(start // fsync.PIECE_BYTES)
+        return write_piece(descriptor, start)
+
+    monkeypatch.setattr(fsync, "_write_piece", record)
+    (path := tmp_path / "file").touch()
+    with fsync.BackgroundSync(path):
+        os.truncate(path, 3 * fsync.PIECE_BYTES + 1)
+    assert written == [0, 1, 2]

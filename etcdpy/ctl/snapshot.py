@@ -13,7 +13,7 @@ from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, Comm
 from etcdpy.commandline.progress import Progress
 from etcdpy.ctl.client import go_error_text, open_client
 from etcdpy.ctl.printer import write
-from etcdpy.fsync import sync_file, sync_name
+from etcdpy.fsync import BackgroundSync, sync_file, sync_name
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -66,14 +66,14 @@ def _receive_snapshot(client: CommandClient, file: BinaryIO, timeout: float | No
     size = 0
     version = ""
     try:
-        with Progress("Saving") as progress:
+        with Progress("Saving") as progress, BackgroundSync(Path(file.name)):
             for response in client.receive(rpcs.SNAPSHOT, pb.SnapshotRequest(), timeout):
                 size += file.write(response.blob)
                 version = version or response.version
                 progress.total = size + response.remaining_bytes
                 progress.advance(len(response.blob))
             file.flush()
-            sync_file(file.fileno())
+        sync_file(file.fileno())
     except EtcdError as error:
         raise CommandError(go_error_text(error), EXIT_INTERRUPTED) from error
     except OSError as error:
