@@ -29,6 +29,9 @@ if TYPE_CHECKING:
 
 # Yielded instead of a number of rows: the next step has to wait until the backend has been flushed.
 _FLUSH: Final = -1
+# A written row counts as so many that are read. A forwarded renewal waits for a step in each of its five or so
+# turns at two members, and both are applying the entry.
+_STAGED_ROW_WEIGHT: Final = 4
 
 
 class SteppedWrite:
@@ -80,7 +83,7 @@ class SteppedWrite:
                 if rows == _FLUSH:
                     self.needs_flush = True
                 else:
-                    self.rows += rows
+                    self.rows += rows * _STAGED_ROW_WEIGHT if self._is_staged else rows
         except StopIteration as end:
             self._publish()
             return cast("Response", end.value)
