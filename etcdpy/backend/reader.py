@@ -138,12 +138,14 @@ class Reader:
 
         For buckets without long keys.
         """
-        rows: list[Row] = []
+        rows: list[Any] = []  # compiled code would copy each Row
         with self._txn.cursor(self._dbs[bucket]) as cursor:
             if cursor.set_range(start) if start else cursor.first():
-                for row in islice(cursor.iternext(), rows_max):
+                found: Iterator[Any] = islice(cursor.iternext(), rows_max)
+                for row in found:
                     rows.append(row)
-                    bytes_max -= len(row[1])
+                    whole: Row = row
+                    bytes_max -= len(whole[1])
                     if bytes_max <= 0:
                         break
         del rows[bisect_left(rows, end, key=_row_key) :]

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import accumulate, chain
+from itertools import chain
 from operator import add, lt, sub
 from struct import pack
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -306,7 +306,11 @@ class _Level:
 
 def _offsets(rows: list[Row]) -> list[int]:
     """Return the bytes that the first 0, 1, 2, ... rows take in leaves."""
-    return list(accumulate([ELEMENT_BYTES + len(key) + len(value) for key, value in rows], initial=0))
+    offsets, size = [0], 0
+    for key, value in rows:
+        size += ELEMENT_BYTES + len(key) + len(value)
+        offsets.append(size)
+    return offsets
 
 
 def _encode_elements(
