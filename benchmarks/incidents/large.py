@@ -5,10 +5,9 @@ from __future__ import annotations
 import time
 
 from etcdpy.proto import rpc_pb2 as pb
-from tests.support.waiting import eventually
 
 from .incident import FAILED, LIVEZ_WAIT, LOST, READ_WAIT, RENEWAL_WAIT, Incident, duration
-from .scene import CALL_S_MAX, Figures, Scene, prefix_range
+from .scene import Figures, Scene, prefix_range
 from .store import MANY, newest_keys
 
 KEYS, LEASES, WATCHERS, USERS = 1_000_000, 200_000, 10_000, 2000
@@ -51,14 +50,9 @@ def make_large_calls(scene: Scene) -> Figures:
         scene.move_leader()
         time.sleep(1)  # the new leader takes over the leases
         seen["move"] = {**suffered(), "renew_wait_ms": 0}  # renewals wait for a leader
-        began = time.monotonic()
-        with scene.client(members[1]) as client:
-            # The server may give up waiting for the entry, which is applied nevertheless.
-            deleted = client.outcome(pb.DeleteRangeRequest(**ALL), CALL_S_MAX)
-        eventually(lambda: scene.serves(members[1]), CALL_S_MAX)
-        figures["delete_s"] = time.monotonic() - began
+        figures["delete_s"] = scene.timed(members[1], pb.DeleteRangeRequest(**ALL))
         if scene.call(members[1], pb.RangeRequest(**ALL, count_only=True)).count:
-            raise RuntimeError(f"the keys were not deleted: {deleted}")
+            raise RuntimeError("the keys were not deleted")
         seen["delete"] = suffered()
     for limit in (READ_WAIT, LIVEZ_WAIT, RENEWAL_WAIT):
         figures[limit.figure] = max(one[limit.figure] for one in seen.values())

@@ -11,6 +11,8 @@ import time
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any
 
+import grpc
+
 from benchmarks.cluster import MEMBERS
 from benchmarks.tools import build_loadgen, run_loadgen
 from etcdpy.proto import rpc_pb2 as pb
@@ -96,9 +98,17 @@ class Scene:
             return client.call(request, CALL_S_MAX)
 
     def timed(self, member: ClusterMember, request: Message) -> float:
-        """Make a call and return its duration in seconds."""
+        """Make a call and return its duration in seconds.
+
+        A server may give up waiting for an entry that it still applies. Then the time until it serves counts.
+        """
         began = time.monotonic()
-        self.call(member, request)
+        try:
+            self.call(member, request)
+        except grpc.RpcError as error:
+            if "request timed out" not in str(error):
+                raise
+            eventually(lambda: self.serves(member), CALL_S_MAX)
         return time.monotonic() - began
 
     def move_leader(self) -> None:
