@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+import sys
 from threading import Event, Thread
 from typing import TYPE_CHECKING, Final
 
