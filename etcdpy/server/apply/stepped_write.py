@@ -29,9 +29,9 @@ if TYPE_CHECKING:
 
 # Yielded instead of a number of rows: the next step has to wait until the backend has been flushed.
 _FLUSH: Final = -1
-# A written row counts as so many that are read. A forwarded renewal waits for a step in each of its five or so
-# turns at two members, and both are applying the entry.
-_STAGED_ROW_WEIGHT: Final = 4
+# Writing a row takes several times as long as reading one. A forwarded renewal waits for a step in each of
+# its turns at two members, which are both applying the entry.
+STAGED_ROWS_MAX: Final = 256
 
 
 class SteppedWrite:
@@ -77,13 +77,14 @@ class SteppedWrite:
         self.rows, self.needs_flush = 0, False
         if self._is_staged:
             self._store.switch_view()
+            rows_max = min(rows_max, STAGED_ROWS_MAX)
         try:
             while not (self.needs_flush or (self._may_pause and self.rows >= rows_max)):
                 rows = next(steps)
                 if rows == _FLUSH:
                     self.needs_flush = True
                 else:
-                    self.rows += rows * _STAGED_ROW_WEIGHT if self._is_staged else rows
+                    self.rows += rows
         except StopIteration as end:
             self._publish()
             return cast("Response", end.value)
