@@ -332,7 +332,7 @@ def refused():
             names=(x509.UniformResourceIdentifier("spiffe://b.test/x"), LOOPBACK),
         ),
         "SHA-1": case(REFUSED, "SHA-1", by=ca(key=key("rsa of CA")), hash="sha1"),
-        "CA with a short key": case(REFUSED, "key", by=ca(key=ec.generate_private_key(ec.SECP192R1()))),
+        "CA with a short key": case(REFUSED, "key", by=ca(root, key=ec.generate_private_key(ec.SECP192R1()))),
         "RSA 1024 with a negative serial": case(REFUSED, "short key", key=key("rsa1024"), serial=-5),
         "unknown critical extension": case(
             REFUSED, "critical", more=(extension(b"\x2a\x03", b"\5\0", True),)
