@@ -124,7 +124,9 @@ class Routes:
 
         tls = self._tls
         ca, cert, key = (None if one == b"" else one for one in self._files)
-        setup = Setup(is_server=False, cert=cert, key=key, ca=ca, verifies=tls.verify, protocols=["h2"])
+        setup = Setup(
+            is_server=False, cert=cert, key=key, ca=ca, verifies=tls.verify, is_strict=True, protocols=["h2"]
+        )
         address = endpoint.path if endpoint.is_unix else (endpoint.host, endpoint.port)
         name = tls.server_name or endpoint.host or "localhost"
         try:

@@ -66,6 +66,7 @@ class Setup:
     Attributes:
         cert, key: our own certificate, if any.
         verifies: whether the other side needs a valid certificate.
+        is_strict: also refuse the flaws that are otherwise accepted with a warning.
         ca: the trusted authorities; None for those of the system.
         crl: revocation lists for the other side's certificates.
         allowed_common_names, allowed_hosts: if there are any, the other side's certificate must have one.
@@ -76,6 +77,7 @@ class Setup:
     cert: Source | None = None
     key: Source | None = field(default=None, repr=False)
     verifies: bool = True
+    is_strict: bool = False
     ca: Source | None = None
     crl: Path | None = None
     allowed_common_names: Sequence[str] = ()

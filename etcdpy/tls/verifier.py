@@ -83,7 +83,7 @@ class Verifier:
         chains.check_restrictions(path, self.usage, now())
         check_strength(path)
         verified = Verified(tuple(map(decode, chain)), path, flaw)
-        self._warn(flaw)
+        self._accept_flaw(flaw)
         return self._remember(chain, verified)
 
     def _remember(self, chain: Chain, verified: Verified) -> Verified:
@@ -117,4 +117,11 @@ class Verifier:
         if hosts or is_address(host) or not matches_host(common_name(leaf.data), host):
             names = ", ".join([*hosts, *addresses]) or "no names"
             raise BadCertificate(f"certificate {leaf} is valid for {names}, not for {host}")
-        self._warn(f"certificate {leaf} has {host} only as its common name, not as an alternative name")
+        self._accept_flaw(
+            f"certificate {leaf} has {host} only as its common name, not as an alternative name"
+        )
+
+    def _accept_flaw(self, flaw: str) -> None:
+        if self._setup.is_strict:
+            raise BadCertificate(flaw)
+        self._warn(flaw)

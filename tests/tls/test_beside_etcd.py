@@ -19,7 +19,7 @@ PLAIN, NAMELESS = "cfssl: ECDSA", "cert-manager: no subject"
 SAMPLE = ("cert-manager: P-521", "cfssl: the subject of its CA")
 HTTP2_START = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"
 # What grpcio accepts from a server, although etcd's client does not.
-ACCEPTED_BY_GRPCIO = set()
+ACCEPTED_BY_GRPCIO = {"root without CA:TRUE", "issuer in another string type", "path too long", "SHA-1"}
 
 
 def serving_flags(directory):

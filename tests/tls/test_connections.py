@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy.client import AsyncClient, Client, NotSent, Tls
+from etcdpy.client import AsyncClient, Client, DeadlineExceeded, NotSent, Tls, Unavailable
 from etcdpy.commandline.errors import CommandError
 from etcdpy.ctl.client import TlsOptions
 from etcdpy.tls.contexts import ReloadingContext
@@ -101,7 +101,7 @@ def test_files_are_loaded_without_the_memory_files_of_linux(monkeypatch):
 @both_clients
 def test_a_client_uses_its_renewed_certificate(server, tmp_path, blocking, kind):
     client = kind(server.endpoint, tls=tls_of(issue(days=(-9, -2)), tmp_path))
-    with pytest.raises(NotSent):
+    with pytest.raises((Unavailable, DeadlineExceeded)):
         blocking(client.within(0.1).put("k", "v"))
     issue().write(tmp_path)
     blocking(client.put("k", "v"))
@@ -144,6 +144,18 @@ def test_a_stream_may_be_the_first_call(server, tmp_path):
     with Client(server.endpoint, tls=tls) as client, client.watch("first") as watch:
         client.put("first", "v")
         assert watch.next_batch(30).events[0].value == b"v"
+
+
+def test_the_tunnel_accepts_nothing_that_etcd_refuses(server, tmp_path):
+    issue(key=table.key("ed25519"), serial=-1).write(server.directory / "pki")
+    with Client(server.endpoint, tls=tls_of(issue(), tmp_path), timeout=0.1) as client:
+
+        def refusal():
+            with pytest.raises((NotSent, DeadlineExceeded)) as caught:
+                client.get("k")
+            return str(caught.value)
+
+        eventually(lambda: "its serial number is negative" in refusal())
 
 
 def open_tunnel(server, case):

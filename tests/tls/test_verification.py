@@ -50,7 +50,9 @@ def outcome(ours, other, host="127.0.0.1"):
 @pytest.mark.parametrize("is_server", [True, False], ids=["incoming", "outgoing"])
 def test_the_verdicts_are_those_of_etcd(is_server):
     wrong = {}
-    for number, (name, case) in enumerate(table.cases().items()):
+    # test_beside_etcd.py tries all cases on the ports.
+    cases = list(table.cases().items())[:: sized(3, 1) if is_server else 1]
+    for number, (name, case) in enumerate(cases):
         ours = verifying(case.ca, is_server=is_server)
         other = presenting(case, is_server=not is_server)
         for version in (VERSIONS * 2)[(number + is_server) % 2 :][: sized(1, 2)]:
