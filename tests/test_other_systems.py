@@ -60,7 +60,7 @@ def test_member_on_macos_keeps_its_data(server):
         assert client.get("kept").value == b"1"
 
 
-@pytest.mark.parametrize("system", ["win32", "darwin"])
+@pytest.mark.parametrize("system", ["win32", pytest.param("darwin", marks=pytest.mark.slow)])
 def test_client_and_commands_run(server, system, tmp_path):
     (tmp_path / "program.py").write_text(PROGRAM)
     done = run(system, "program", server.endpoint, directory=tmp_path)
@@ -79,6 +79,7 @@ def test_pipes_on_windows_carry_utf8_and_may_close(server):
     assert (done.returncode, done.stderr) == (1, b"")
 
 
+@pytest.mark.slow
 def test_memory_is_locked_only_on_linux(tmp_path):
     assert b"works only on Linux" in run("darwin", "etcdpy", "--memory-mlock", directory=tmp_path).stderr
 

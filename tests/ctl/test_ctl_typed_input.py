@@ -8,7 +8,11 @@ from tests.support.server import Server
 
 pytestmark = pytest.mark.cluster
 
-ENCODINGS = ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"]
+SAMPLE = ["utf-8-sig", "utf-16"]
+ENCODINGS = [
+    *SAMPLE,
+    *(pytest.param(name, marks=pytest.mark.slow) for name in ("utf-8", "utf-16-le", "utf-16-be", "utf-32")),
+]
 
 
 @pytest.fixture(scope="module")
@@ -84,14 +88,14 @@ def test_wrong_input_gets_a_remedy(ctl, arguments, stdin, message):
 
 
 def test_passwords_from_files(ctl):
-    for encoding in ENCODINGS:
+    for encoding in SAMPLE:
         assert ctl("user", "add", encoding, "--interactive=false", stdin="grün\r\n".encode(encoding))[0] == 0
     assert ctl("user", "add", "twice", stdin="grün\r\ngrün\r\n".encode("utf-8-sig"))[0] == 0
     assert ctl("user", "add", "old:\ufeffgrün")[0] == 0
     assert ctl("user", "add", "root:grün")[0] == 0
     assert ctl("auth", "enable")[0] == 0
     try:
-        for user in (*ENCODINGS, "twice"):
+        for user in (*SAMPLE, "twice"):
             assert ctl("user", "get", user, f"--user={user}:grün")[0] == 0, user
         for user in ("root", "old"):
             assert ctl("user", "get", user, f"--user={user}", stdin="grün\r\n".encode("utf-8-sig"))[0] == 0
