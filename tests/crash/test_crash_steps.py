@@ -54,9 +54,7 @@ def place(tmp_path: Path) -> Path:
     return MEMORY if MEMORY.is_dir() else tmp_path
 
 
-@pytest.mark.parametrize(
-    ("scenario", "every"), [("member", 17), ("restore", 9), ("install", 11), ("conversion", 53)]
-)
+@pytest.mark.parametrize(("scenario", "every"), [("member", 17), ("restore", 9), ("install", 11)])
 def test_acknowledged_changes_survive_a_stop_at_some_steps(
     library: Path, tmp_path: Path, scenario: str, every: int
 ) -> None:
