@@ -17,7 +17,8 @@ EXPOSE 2379 2380
 VOLUME /var/lib/etcd
 WORKDIR /var/lib/etcd
 # Healthy means that the member has a leader and reaches a quorum. Bash asks because it starts in milliseconds.
+# A member that joins is healthy when it votes; the start period is its time to receive the data.
 # With TLS, replace it: docker run --health-cmd 'etcdctl endpoint health', with the variables ETCDCTL_*.
-HEALTHCHECK --interval=5s --timeout=5s --start-period=30s CMD ["bash", "-c", \
+HEALTHCHECK --interval=5s --timeout=5s --start-period=2m CMD ["bash", "-c", \
     "exec 3<>/dev/tcp/127.0.0.1/2379 && printf 'GET /health HTTP/1.0\\r\\n\\r\\n' >&3 && grep -q '\"health\":\"true\"' <&3"]
 ENTRYPOINT ["/opt/etcdpy/bin/python", "-m", "etcdpy.container"]

@@ -2,13 +2,8 @@
 #
 #   docker compose exec m1 etcdctl --endpoints=m1:2379,m2:2379,m3:2379 endpoint status
 #
-# A member that has lost its volume joins as a new one. If it was m3 (`member list` shows its id):
-#
-#   docker compose exec m1 etcdctl member remove ID
-#   docker compose exec m1 etcdctl member add m3 --peer-urls=http://m3:2380
-#   ETCD_INITIAL_CLUSTER_STATE=existing docker compose up --wait m3
-#
-# Repeat a command that answers "unhealthy cluster": the other members must have been connected for five seconds.
+# The same `up --wait` replaces a member that has lost its volume (docs/operate/replace.md).
+# With ETCDPY_PUBLISH_IP=127.0.0.1, only this machine reaches the ports.
 #
 # Without Docker the same cluster is `python -m etcdpy.testing.cluster`.
 
@@ -20,6 +15,9 @@ x-member: &member
     ETCD_INITIAL_CLUSTER: m1=http://m1:2380,m2=http://m2:2380,m3=http://m3:2380
     ETCD_INITIAL_CLUSTER_STATE: ${ETCD_INITIAL_CLUSTER_STATE:-new}
     ETCD_INITIAL_CLUSTER_TOKEN: etcdpy-compose
+    ETCD_JOIN: http://m1:2379,http://m2:2379,http://m3:2379
+    # With authentication, a member needs the password of root to replace itself. Set the variable, or use `.env`.
+    ETCD_JOIN_PASSWORD:
     ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
 
 services:
@@ -31,7 +29,7 @@ services:
       ETCD_NAME: m1
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://m1:2380
       ETCD_ADVERTISE_CLIENT_URLS: http://m1:2379
-    ports: ["2379:2379"]
+    ports: ["${ETCDPY_PUBLISH_IP:-}:2379:2379"]
     volumes: ["m1:/var/lib/etcd"]
   m2:
     <<: *member
@@ -41,7 +39,7 @@ services:
       ETCD_NAME: m2
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://m2:2380
       ETCD_ADVERTISE_CLIENT_URLS: http://m2:2379
-    ports: ["22379:2379"]
+    ports: ["${ETCDPY_PUBLISH_IP:-}:22379:2379"]
     volumes: ["m2:/var/lib/etcd"]
   m3:
     <<: *member
@@ -51,7 +49,7 @@ services:
       ETCD_NAME: m3
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://m3:2380
       ETCD_ADVERTISE_CLIENT_URLS: http://m3:2379
-    ports: ["32379:2379"]
+    ports: ["${ETCDPY_PUBLISH_IP:-}:32379:2379"]
     volumes: ["m3:/var/lib/etcd"]
 
 volumes:

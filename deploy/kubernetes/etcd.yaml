@@ -1,4 +1,4 @@
-# A cluster of three members with TLS. README.md says how to apply, grow and shrink it.
+# A cluster of three members with TLS. deploy/README.md says how to apply it.
 #
 # Clients use https://etcd-client.etcd.svc:2379 with the certificate in the Secret `etcd-client`.
 apiVersion: v1
@@ -87,12 +87,18 @@ spec:
       - name: etcd
         image: etcdpy
         imagePullPolicy: IfNotPresent
-        # A member that was announced with `etcdctl member add` has to join with the URLs of all members. The settings
-        # for a new cluster are those below. A member that has data already ignores both.
+        # Only the first three pods add and replace themselves, because scaling down removes no member. One that was
+        # announced with `etcdctl member add` has to join with the URLs of all members. The file `force-new-cluster`
+        # is for docs/operate/recover.md.
         command:
         - sh
         - -euc
         - |
+          case $ETCD_NAME in etcd-[012]) ;; *) unset ETCD_JOIN ETCD_JOIN_PASSWORD; esac
+          if rm "$ETCD_DATA_DIR/force-new-cluster" 2>/dev/null; then
+            sync "$ETCD_DATA_DIR"
+            export ETCD_FORCE_NEW_CLUSTER=true
+          fi
           if [ ! -d "$ETCD_DATA_DIR/member/wal" ]; then
             members=$(etcdctl member list || true)
             case $members in *"unstarted, , $ETCD_INITIAL_ADVERTISE_PEER_URLS,"*)
@@ -113,6 +119,18 @@ spec:
           value: "etcd-0=https://etcd-0.etcd.etcd.svc:2380,\
             etcd-1=https://etcd-1.etcd.etcd.svc:2380,\
             etcd-2=https://etcd-2.etcd.etcd.svc:2380"
+        - name: ETCD_JOIN
+          value: "https://etcd-0.etcd.etcd.svc:2379,\
+            https://etcd-1.etcd.etcd.svc:2379,\
+            https://etcd-2.etcd.etcd.svc:2379"
+        # With authentication, a member needs the password of root to replace itself. It has it only if you create
+        # this Secret.
+        - name: ETCD_JOIN_PASSWORD
+          valueFrom:
+            secretKeyRef:
+              name: etcd-join
+              key: password
+              optional: true
         - name: ETCD_INITIAL_ADVERTISE_PEER_URLS
           value: https://$(ETCD_NAME).etcd.etcd.svc:2380
         - name: ETCD_ADVERTISE_CLIENT_URLS

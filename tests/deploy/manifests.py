@@ -30,6 +30,8 @@ def environment(container: Any, pod_name: str) -> dict[str, str]:
     """Return the variables of a container. `$(NAME)` is the value of an earlier variable."""
     values: dict[str, str] = {}
     for variable in container["env"]:
+        if variable.get("valueFrom", {}).get("secretKeyRef", {}).get("optional"):
+            continue
         # The only field that our manifests refer to is the pod's name.
         text = variable.get("value", pod_name)
         values[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda found: values[found[1]], text)

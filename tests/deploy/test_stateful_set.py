@@ -75,6 +75,10 @@ class Pod:
             self._process.kill()
             self._process.wait(SECONDS_MAX)
 
+    def lose_data(self) -> None:
+        self.stop()
+        shutil.rmtree(self.data)
+
     def wait(self) -> str:
         """Wait until the process ends by itself, and return its last log lines."""
         assert self._process is not None
@@ -131,8 +135,9 @@ def member_id(client: Client, pod: Pod) -> int:
     return next(member.id for member in client.member_list() if member.peer_urls == [pod.peer_url])
 
 
-def test_cluster_is_created_and_changed_as_documented(pods: list[Pod], tmp_path: Path) -> None:
-    first, second, third, fourth = pods
+@pytest.fixture
+def client(pods: list[Pod], tmp_path: Path) -> Iterator[Client]:
+    """Start three pods, and yield a client of the third one, which has written a key."""
     for pod in pods[:3]:
         pod.start(ETCDCTL_COMMAND_TIMEOUT="1s")  # there is no cluster yet that could answer
     for pod in pods[:3]:
@@ -141,33 +146,64 @@ def test_cluster_is_created_and_changed_as_documented(pods: list[Pod], tmp_path:
     tls = Tls(
         ca=pki / "ca.crt", cert=pki / "tls.crt", key=pki / "tls.key", server_name="etcd-client.etcd.svc"
     )
-    with Client(f"https://{third.address}:2379", tls=tls) as client:
-        client.put("greeting", "hello")
+    with Client(f"https://{pods[2].address}:2379", tls=tls) as connected:
+        connected.put("greeting", "hello")
+        yield connected
 
-        # A new pod does not start before it is announced. It is not ready before it is promoted.
-        fourth.start()
-        assert "couldn't find local name" in fourth.wait()
-        announce(client, fourth)
-        fourth.start()
-        eventually(lambda: fourth.probe("livenessProbe").status == 200)
-        assert "[-]non_learner failed" in fourth.probe("readinessProbe").text
-        promote(client, fourth)
 
-        # A removed member ends at each start and keeps its data.
-        client.member_remove(member_id(client, fourth))
-        assert "removed" in fourth.wait()
-        fourth.start()
-        assert "removed" in fourth.wait()
-        assert (fourth.data / "data/member/snap/db").exists()
+def test_cluster_is_created_and_changed_as_documented(pods: list[Pod], client: Client) -> None:
+    first, second, _, fourth = pods
 
-        # A pod that has lost its data does not start until it is a new member.
-        second.stop()
-        shutil.rmtree(second.data)
-        second.start()
-        assert "has already been bootstrapped" in second.wait()
-        client.member_remove(member_id(client, second))
-        announce(client, second)
-        second.start()
-        promote(client, second)
-        first.stop()  # the second and the third pod are a quorum
-        assert client.get("greeting").value == b"hello"
+    # A new pod does not start before it is announced. It is not ready before it is promoted.
+    fourth.start()
+    assert "couldn't find local name" in fourth.wait()
+    announce(client, fourth)
+    fourth.start()
+    eventually(lambda: fourth.probe("livenessProbe").status == 200)
+    assert "[-]non_learner failed" in fourth.probe("readinessProbe").text
+    promote(client, fourth)
+
+    # A removed member ends at each start and keeps its data.
+    client.member_remove(member_id(client, fourth))
+    assert "removed" in fourth.wait()
+    fourth.start()
+    assert "removed" in fourth.wait()
+    assert (fourth.data / "data/member/snap/db").exists()
+
+    # A pod that has lost its data replaces itself.
+    lost_id = member_id(client, second)
+    second.lose_data()
+    second.start()
+    second.wait_ready()
+    assert member_id(client, second) != lost_id
+    first.stop()  # the second and the third pod are a quorum
+    assert client.get("greeting").value == b"hello"
+
+
+@pytest.mark.slow
+def test_pod_is_replaced_by_hand(pods: list[Pod], client: Client) -> None:
+    pods[1].lose_data()
+    eventually(lambda: bool(client.member_remove(member_id(client, pods[1]))))
+    announce(client, pods[1])
+    announced_id = member_id(client, pods[1])
+    pods[1].start()
+    pods[1].wait_ready()
+    assert member_id(client, pods[1]) == announced_id
+
+
+@pytest.mark.slow
+def test_cluster_is_recovered_from_one_pod(pods: list[Pod], client: Client) -> None:
+    *lost, survivor, _ = pods
+    for pod in lost:
+        pod.lose_data()
+    for pod in lost:
+        pod.start(ETCDCTL_COMMAND_TIMEOUT="1s")
+    mark = survivor.data / "data/force-new-cluster"
+    mark.touch()
+    survivor.stop()
+    survivor.start()
+    for pod in pods[:3]:
+        pod.wait_ready()
+    assert not mark.exists()
+    assert len(client.member_list()) == 3
+    assert client.get("greeting").value == b"hello"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 from typing import TYPE_CHECKING
@@ -85,11 +86,19 @@ def test_member_runs(options: list[str], arguments: list[str], tmp_path: Path) -
     docker("rm", "--volumes", container)
 
 
-def test_cluster_survives_the_loss_of_each_member(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One member is killed, one loses its network, one loses its volume; then all are removed and created."""
+@pytest.fixture
+def project(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Name the project of compose, and remove it with its volumes at the end."""
     if subprocess.run(["docker", "compose", "version"], capture_output=True, check=False).returncode:
         pytest.skip("Docker's plugin compose is not installed")
     monkeypatch.setenv("COMPOSE_PROJECT_NAME", "tests")
+    yield
+    docker("compose", "down", "--volumes")
+
+
+@pytest.mark.usefixtures("project")
+def test_cluster_survives_the_loss_of_each_member() -> None:
+    """One member is killed, one loses its network, one loses its volume; then all are removed and created."""
     shell(COMPOSE)
     with Client(ENDPOINTS) as client:
         docker("compose", "kill", "m1")
@@ -101,10 +110,10 @@ def test_cluster_survives_the_loss_of_each_member(monkeypatch: pytest.MonkeyPatc
         docker("network", "connect", "--alias=m2", "tests_default", "tests-m2-1")
         shell(COMPOSE)
 
-        docker("compose", "rm", "--stop", "--force", "m3")
-        docker("volume", "rm", "tests_m3")
+        docker("compose", "down", "--volumes", "m3")
         put(client, "without m3")
-        replace_member("m3")
+        shell(COMPOSE)
+        assert [member.is_learner for member in client.member_list()] == [False] * 3
 
     docker("compose", "down")
     shell(COMPOSE)
@@ -112,7 +121,91 @@ def test_cluster_survives_the_loss_of_each_member(monkeypatch: pytest.MonkeyPatc
         with Client(endpoint) as client:
             found = client.get(prefix("without"), serializable=True)
         assert [item.key for item in found] == [b"without m1", b"without m2", b"without m3"]
-    docker("compose", "down", "--volumes")
+
+
+@pytest.mark.usefixtures("project")
+def test_variable_narrows_the_published_ports(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "host_ip" not in docker("compose", "config")
+    monkeypatch.setenv("ETCDPY_PUBLISH_IP", "127.0.0.1")
+    assert docker("compose", "config").count("host_ip: 127.0.0.1") == 3
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("project")
+def test_member_is_replaced_by_hand_and_with_a_password(monkeypatch: pytest.MonkeyPatch) -> None:
+    shell(COMPOSE)
+    docker("compose", "down", "--volumes", "m3")
+    replace_member("m3")
+    with Client(ENDPOINTS) as client:
+        client.user_add("root", "secret")
+        client.user_grant_role("root", "root")
+        client.auth_enable()
+    docker("compose", "down", "--volumes", "m2")
+    monkeypatch.setenv("ETCD_JOIN_PASSWORD", "secret")
+    shell(COMPOSE)
+    assert "secret" not in docker("compose", "logs")
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("project")
+def test_cluster_is_recovered_from_one_volume_and_from_a_backup(tmp_path: Path) -> None:
+    shell(COMPOSE)
+    with Client(ENDPOINTS[0]) as client:
+        put(client, "kept")
+        client.save_snapshot(tmp_path / "backup.db")
+    docker("compose", "down", "--volumes", "m2", "m3")
+    docker("compose", "up", "--detach")
+    eventually(lambda: "has no quorum" in docker("compose", "logs", "m2"))
+    docker("compose", "stop")
+    forced = docker("compose", "run", "--detach", "--rm", "m1", "--force-new-cluster")
+    eventually(lambda: "ready to serve client requests" in shell(f"docker logs {forced} 2>&1"))
+    docker("stop", forced)
+    shell(COMPOSE)
+    check_kept()
+
+    page = (ROOT / "docs/operate/recover.md").read_text()
+    (commands,) = re.findall(r"docker compose down --volumes\n[^`]+", page)
+    shell("set -e\n" + commands.replace("backup.db", str(tmp_path / "backup.db")))
+    check_kept()
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("project")
+@pytest.mark.parametrize("release", ["71f7abd", "eadd071"])
+def test_images_and_volumes_of_a_release(release: str, tmp_path: Path) -> None:
+    """The release writes volumes with its own compose file. Then our file runs its image, and ours."""
+    image = build_release(release, tmp_path)
+    override = tmp_path / "image.json"
+    override.write_text(json.dumps({"services": {name: {"image": image} for name in ("m1", "m2", "m3")}}))
+    for directory in (tmp_path, ROOT):
+        docker("compose", f"--file={directory}/docker-compose.yml", f"--file={override}", "up", "--wait")
+        if directory is tmp_path:
+            with Client(ENDPOINTS) as client:
+                put(client, "kept")
+        check_kept()
+    # One member of this release replaces itself among those of the old one.
+    docker("compose", "down", "--volumes", "m3")
+    shell(f"{COMPOSE} m3")
+    check_kept()
+    shell(COMPOSE)
+    check_kept()
+
+
+def build_release(release: str, directory: Path) -> str:
+    """Build the image of a commit, without compiling it, and return its name."""
+    shell(f"git archive {release} | tar -x -C {directory}")
+    dockerfile = directory / "Dockerfile"
+    dockerfile.write_text(dockerfile.read_text().replace("ETCDPY_PURE=0", "ETCDPY_PURE=1"))
+    docker("build", "--tag", f"etcdpy:{release}", directory)
+    return f"etcdpy:{release}"
+
+
+def check_kept() -> None:
+    """Check that there are three voters, and that each has the key `kept`."""
+    for endpoint in ENDPOINTS:
+        with Client(endpoint) as client:
+            eventually(lambda client=client: [item.key for item in client.get(prefix("kept"))] == [b"kept"])
+            assert [member.is_learner for member in client.member_list()] == [False] * 3
 
 
 def put(client: Client, key: str) -> None:
@@ -121,7 +214,7 @@ def put(client: Client, key: str) -> None:
 
 
 def replace_member(name: str) -> None:
-    """Follow the instructions of docker-compose.yml for a member that has lost its volume."""
+    """Replace a member that has lost its volume by hand, as docs/operate/replace.md describes."""
     etcdctl = ("compose", "exec", "--no-TTY", "m1", "etcdctl", "member")
     lost = re.search(rf"(\w+), started, {name}", docker(*etcdctl, "list"))
     assert lost is not None

@@ -54,7 +54,11 @@ class Members(ForkingCluster):
         if is_secure:
             authority = Authority(directory / "pki")
             identity = authority.member()
-            self._common += (*identity.server_flags, f"--trusted-ca-file={authority.ca}")
+            self._common += (
+                *identity.server_flags,
+                f"--trusted-ca-file={authority.ca}",
+                "--client-cert-auth",
+            )
             self._common += authority.peer_flags(identity)
             (directory / "password").write_text(PASSWORD + "\n")
             self.credentials = (f"--join-password-file={directory / 'password'}",)
