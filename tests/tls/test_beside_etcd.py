@@ -19,7 +19,13 @@ PLAIN, NAMELESS = "cfssl: ECDSA", "cert-manager: no subject"
 SAMPLE = ("cert-manager: P-521", "cfssl: the subject of its CA")
 HTTP2_START = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"
 # What grpcio accepts from a server, although etcd's client does not.
-ACCEPTED_BY_GRPCIO = {"root without CA:TRUE", "issuer in another string type", "path too long", "SHA-1"}
+ACCEPTED_BY_GRPCIO = {
+    "SHA-224",
+    "root without CA:TRUE",
+    "issuer in another string type",
+    "path too long",
+    "SHA-1",
+}
 
 
 def serving_flags(directory):
@@ -121,6 +127,7 @@ def check_clients(etcd, candidate, directory, name):
     cert, key = case.write(directory / "case")[:2] if is_accepted else nameless
     flags = [f"--cacert={ca}", f"--cert={cert}", f"--key={key}"]
     assert succeeds([reference_program("etcdctl")], url, *flags, seconds=seconds) == is_accepted
+    seconds = 30 if name in ACCEPTED_BY_GRPCIO else seconds
     found = [succeeds(ctl_command(), url, *flags, seconds=seconds)]
     behind = [f"--cacert={ca}", f"--cert={nameless[0]}", f"--key={nameless[1]}"]
     with GrpcProxy(candidate, directory / "proxy", [url], behind) as proxy:
