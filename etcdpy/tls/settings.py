@@ -49,6 +49,8 @@ VERSIONS = {
 DEFAULT_SUITES = "ECDH+AESGCM:ECDH+CHACHA20:ECDH+AES:!aNULL:!eNULL:!aDSS:!SHA1:!AESCCM"
 # Level 1 allows RSA keys from 1024 bits, as Go does. Versions and suites are limited separately.
 SECURITY_LEVEL = "@SECLEVEL=1"
+# An option of OpenSSL 3.2 for which Python has no name.
+OP_NO_RX_CERTIFICATE_COMPRESSION = 1 << 33
 
 # Times of the last changes, size and inode of a file; None for a missing file.
 Stamp = tuple[int, int, int, int] | None
@@ -115,6 +117,8 @@ def configure_protocol(context: ssl.SSLContext, setup: Setup) -> None:
     """Set TLS versions, cipher suites and application protocols. Raises `BadTls`."""
     # No session tickets: connections are few and long.
     context.options |= ssl.OP_NO_TICKET | ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION
+    if ssl.OPENSSL_VERSION_INFO >= (3, 2):  # a compressed chain could not be read during the handshake
+        context.options |= OP_NO_RX_CERTIFICATE_COMPRESSION
     if setup.is_server:
         context.num_tickets = 0
     context.minimum_version = VERSIONS[setup.min_version or "TLS1.2"]

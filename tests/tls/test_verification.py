@@ -154,6 +154,13 @@ def test_the_key_of_the_server_still_decrypts_after_the_chain_has_arrived():
     assert handshake(client, ReloadingContext(setup))[1].cipher()[0] == "AES128-GCM-SHA256"
 
 
+def test_the_other_side_is_not_asked_to_compress_its_certificates(monkeypatch):
+    monkeypatch.setattr("ssl.OPENSSL_VERSION_INFO", (3, 2, 0, 0, 0))
+    case = table.cases()[PLAIN]
+    _, server = handshake(presenting(case, is_server=False), verifying(case.ca, is_server=True))
+    assert server.context.options & 1 << 33  # SSL_OP_NO_RX_CERTIFICATE_COMPRESSION
+
+
 def test_records_pass_no_callback():
     for name in (PLAIN, "negative serial"):
         case = table.cases()[name]
