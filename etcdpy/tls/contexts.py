@@ -96,11 +96,12 @@ class ReloadingContext(ssl.SSLContext):
         """Return a new connection."""
         self._reload_if_changed()
         given = server_hostname.decode() if isinstance(server_hostname, bytes) else server_hostname or ""
-        host = (self.server_name or given).removesuffix(".")
+        host = self.server_name or given
         generation = self._current
-        connection = generation.first.wrap_bio(incoming, outgoing, server_side, host or None, session)
+        sent_name = host.removesuffix(".") or None
+        connection = generation.first.wrap_bio(incoming, outgoing, server_side, sent_name, session)
         assert isinstance(connection, Connection), connection
-        connection.attach(self, generation, remote_address.get() if server_side else given)
+        connection.attach(self, generation, remote_address.get() if server_side else given, host)
         return connection
 
     def get_ciphers(self) -> list[Any]:
@@ -191,11 +192,13 @@ class _Generation:
 class Connection(ssl.SSLObject):
     """A TLS connection whose handshake verifies the other side. Refusals are `ssl.SSLError`."""
 
-    def attach(self, owner: ReloadingContext, generation: _Generation, remote: str) -> None:
+    def attach(self, owner: ReloadingContext, generation: _Generation, remote: str, host: str) -> None:
         """Initialize the connection; `SSLObject` has no constructor that could."""
         self._owner = owner
         self._generation = generation
         self._remote = remote
+        # Unlike the name that was dialed, `server_hostname` is in ASCII and has no dot at its end.
+        self._host = (self.server_hostname or "") + ("." if host.endswith(".") else "")
         self._chain: Chain = ()
         self._verified: Verified | None = None
         self._chain_refusal = self._identity_refusal = ""
@@ -238,10 +241,10 @@ class Connection(ssl.SSLObject):
         except BadCertificate as error:
             self._chain_refusal = str(error)
             return
-        if verified.flaw:
-            return
         try:
-            generation.verifier.check_identity(verified, self.server_hostname or "")
+            if generation.verifier.needs_openssl(verified, self._host):
+                return
+            generation.verifier.check_identity(verified, self._host)
         except BadCertificate as error:
             self._identity_refusal = str(error)
         else:
@@ -269,7 +272,7 @@ class Connection(ssl.SSLObject):
             if self.session_reused or not has_whole_ca_file:
                 raise
             verified = verifier.tolerate(chain, openssl.verified_chain(self), str(error))
-        verifier.check_identity(verified, self.server_hostname or "")
+        verifier.check_identity(verified, self._host)
 
 
 def _on_message(

@@ -42,12 +42,22 @@ def common_name(certificate: bytes) -> str:
         raise BadCertificate(f"malformed common name: {error}") from error
 
 
+def has_host_as_common_name(certificate: bytes, host: str) -> bool:
+    """Return whether OpenSSL takes a common name for the host. Go never does."""
+    if is_address(host) or alternative_names(certificate)[0]:
+        return False
+    subject = decode(certificate).subject
+    names = [der.decode_text(value, "replace") for oid, value in subject if oid == COMMON_NAME_OID]
+    # OpenSSL needs two labels after a wildcard.
+    return any(matches_host(one, host) for one in names if not re.fullmatch(r"\*\.[^.]*", one))
+
+
 def alternative_names(certificate: bytes) -> tuple[list[str], list[str]]:
     """Return the host names and the addresses of a DER certificate, without the common name."""
     names = decode(certificate).alternative_names
     try:
         hosts = [value.decode() for tag, value in names if tag == der.DNS_NAME]
-        return hosts, [str(ipaddress.ip_address(value)) for tag, value in names if tag == der.IP_ADDRESS]
+        return hosts, [_address_text(value) for tag, value in names if tag == der.IP_ADDRESS]
     except ValueError as error:
         raise BadCertificate(f"malformed alternative name: {error}") from error
 
@@ -56,9 +66,14 @@ def has_name(certificate: bytes, wanted: str) -> bool:
     """Return whether a DER certificate is valid for a host name or an IP address."""
     hosts, addresses = alternative_names(certificate)
     if is_address(wanted):
-        address = ipaddress.ip_address(wanted.strip("[]").partition("%")[0])
-        return str(address) in addresses
+        return _address_text(wanted.strip("[]").partition("%")[0]) in addresses
     return any(matches_host(pattern, wanted) for pattern in hosts)
+
+
+def _address_text(value: bytes | str) -> str:
+    """Return the shortest form of an address. As in Go, `::ffff:a.b.c.d` is `a.b.c.d`."""
+    address = ipaddress.ip_address(value)
+    return str(getattr(address, "ipv4_mapped", None) or address)
 
 
 def is_address(host: str) -> bool:
@@ -72,7 +87,9 @@ def is_address(host: str) -> bool:
 
 def matches_host(pattern: str, host: str) -> bool:
     """Return whether a name in a certificate, which may begin with a wildcard, stands for a host."""
-    labels, wanted = pattern.lower().rstrip(".").split("."), host.lower().rstrip(".").split(".")
+    if pattern.endswith("."):  # Go compares such a name literally
+        return pattern.lower() == host.lower()
+    labels, wanted = pattern.lower().split("."), host.lower().rstrip(".").split(".")
     if len(labels) != len(wanted) or not all(wanted) or labels == ["*"]:
         return False
     return (labels[0] in ("*", wanted[0])) and labels[1:] == wanted[1:]

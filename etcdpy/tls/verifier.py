@@ -8,7 +8,14 @@ from typing import TYPE_CHECKING
 
 from etcdpy.tls import chains, der
 from etcdpy.tls.certificates import BadCertificate
-from etcdpy.tls.identity import alternative_names, common_name, decode, has_name, is_address, matches_host
+from etcdpy.tls.identity import (
+    alternative_names,
+    common_name,
+    decode,
+    has_host_as_common_name,
+    has_name,
+    is_address,
+)
 from etcdpy.tls.signatures import check_strength
 
 if TYPE_CHECKING:
@@ -92,6 +99,14 @@ class Verifier:
         self._verified[chain] = verified
         return verified
 
+    def needs_openssl(self, verified: Verified, host: str) -> bool:
+        """Return whether a chain has a flaw, so that OpenSSL has to verify it against the whole CA file.
+
+        Only OpenSSL applies name constraints to a common name.
+        """
+        leaf = verified.sent[0].data
+        return bool(verified.flaw) or (not self._setup.is_server and has_host_as_common_name(leaf, host))
+
     def check_identity(self, verified: Verified, host: str) -> None:
         """Check revocation and the allowed names, and that a server's certificate is valid for `host`."""
         setup, leaf = self._setup, verified.sent[0]
@@ -104,7 +119,9 @@ class Verifier:
                 f"client certificate authentication failed: the common name {name!r} is not among "
                 f"the allowed ones ({', '.join(setup.allowed_common_names)})"
             )
-        if setup.allowed_hosts and not any(has_name(leaf.data, one) for one in setup.allowed_hosts):
+        # With the dot, a name matches whether or not the certificate has one.
+        allowed = [one if is_address(one) else one.removesuffix(".") + "." for one in setup.allowed_hosts]
+        if allowed and not any(has_name(leaf.data, one) for one in allowed):
             raise BadCertificate(
                 f"client certificate authentication failed: certificate {leaf} has none of "
                 f"the allowed host names ({', '.join(setup.allowed_hosts)})"
@@ -113,8 +130,8 @@ class Verifier:
     def _check_host(self, leaf: der.Certificate, host: str) -> None:
         if has_name(leaf.data, host):
             return
-        hosts, addresses = alternative_names(leaf.data)
-        if hosts or is_address(host) or not matches_host(common_name(leaf.data), host):
+        if not has_host_as_common_name(leaf.data, host):
+            hosts, addresses = alternative_names(leaf.data)
             names = ", ".join([*hosts, *addresses]) or "no names"
             raise BadCertificate(f"certificate {leaf} is valid for {names}, not for {host}")
         self._accept_flaw(

@@ -99,6 +99,8 @@ def test_a_certificate_for_the_other_side_is_refused(is_server):
     [
         (["*.etcd"], "a.etcd", ACCEPTED),
         (["a.etcd.test"], "A.etcd.test.", ACCEPTED),
+        (["a.etcd.test."], "A.etcd.test.", ACCEPTED),
+        (["a.etcd.test."], "a.etcd.test", REFUSED),
         (["*.etcd"], "a.b.etcd", REFUSED),
         (["*"], "etcd", REFUSED),
         (["b.etcd"], "member", REFUSED),
@@ -112,9 +114,27 @@ def test_a_server_needs_the_name_that_was_dialed(names, host, verdict):
     assert outcome(verifying(case.ca, is_server=False), presenting(case, is_server=True), host)[0] == verdict
 
 
-def test_an_address_as_common_name_is_refused():
-    case = table.case(subject=table.name("127.0.0.1"), names=None)
-    assert outcome(verifying(case.ca, is_server=False), presenting(case, is_server=True))[0] == REFUSED
+@pytest.mark.parametrize(
+    ("common_names", "host", "verdict"),
+    [
+        (["a.etcd.test"], "a.etcd.test", TOLERATED),
+        (["a.etcd.test", "Operations"], "a.etcd.test", TOLERATED),
+        (["*.etcd.test"], "a.etcd.test", TOLERATED),
+        (["*.etcd"], "a.etcd", REFUSED),
+        (["127.0.0.1"], "127.0.0.1", REFUSED),
+        (["a.other.test"], "a.other.test", REFUSED),
+    ],
+)
+def test_a_common_name_stands_for_a_host_only_by_the_rules_of_openssl(common_names, host, verdict):
+    root = table.constrained([table.x509.DNSName("etcd.test"), table.x509.DNSName("etcd")])
+    subject = table.sequence(*(table.name(one)[2:] for one in common_names))
+    case = table.case(by=table.ca(root), subject=subject, names=None)
+    assert outcome(verifying(case.ca, is_server=False), presenting(case, is_server=True), host)[0] == verdict
+
+
+def test_an_address_of_ipv4_may_be_written_as_one_of_ipv6():
+    case = table.case(names=(table.x509.IPAddress(table.ipaddress.ip_address("::ffff:127.0.0.1")),))
+    assert outcome(verifying(case.ca, is_server=False), presenting(case, is_server=True)) == (ACCEPTED, "")
 
 
 @pytest.mark.parametrize("name", [PLAIN, "cfssl: any usage", "negative serial"])
