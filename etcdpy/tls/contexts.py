@@ -225,6 +225,8 @@ class Connection(ssl.SSLObject):
                 self._fail(ssl.SSLError(1, f"tls: {explain(error)}"))
                 if self._owner.delays_refusals and error.reason == "PEER_DID_NOT_RETURN_A_CERTIFICATE":
                     raise ssl.SSLWantReadError from None
+            except Exception as error:  # noqa: BLE001 (callers close the connection only for `ssl.SSLError`)
+                self._fail(ssl.SSLError(1, f"tls: cannot verify the certificate: {error!r}"))
         assert self._failure is not None
         raise type(self._failure)(*self._failure.args)
 

@@ -181,6 +181,24 @@ def test_the_other_side_is_not_asked_to_compress_its_certificates(monkeypatch):
     assert server.context.options & 1 << 33  # SSL_OP_NO_RX_CERTIFICATE_COMPRESSION
 
 
+@pytest.mark.parametrize("is_server", [True, False], ids=["incoming", "outgoing"])
+def test_an_unexpected_error_of_the_verification_is_a_refusal(monkeypatch, is_server):
+    monkeypatch.setattr(Verifier, "verify", lambda *arguments: 1 / 0)
+    case = table.cases()[PLAIN]
+    verdict, text = outcome(
+        verifying(case.ca, is_server=is_server), presenting(case, is_server=not is_server)
+    )
+    assert (verdict, "ZeroDivisionError" in text) == (REFUSED, True)
+
+
+def test_without_access_to_the_chain_a_caller_is_refused(monkeypatch):
+    monkeypatch.setattr("etcdpy.tls.contexts._on_message", lambda *arguments: None)
+    monkeypatch.setattr("etcdpy.tls.openssl.hasattr", lambda *arguments: False, raising=False)
+    case = table.cases()[PLAIN]
+    verdict, text = outcome(verifying(case.ca, is_server=True), presenting(case, is_server=False))
+    assert (verdict, "does not provide its chain" in text) == (REFUSED, True)
+
+
 def test_records_pass_no_callback():
     for name in (PLAIN, "negative serial"):
         case = table.cases()[name]
