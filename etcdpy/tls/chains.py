@@ -86,6 +86,17 @@ def find_path(
     )
 
 
+def complete_chain(
+    own: der.Certificate, trusted: Sequence[der.Certificate], now: datetime.datetime
+) -> CertificatePath:
+    """Return a certificate, followed by the intermediate CAs above it that are among the trusted ones."""
+    usable = [one for one in trusted if one.subject != one.issuer and one.not_before <= now <= one.not_after]
+    chain: CertificatePath = (own,)
+    while longer := next(_Search((), usable).extend(chain), None):
+        chain = longer
+    return chain
+
+
 def check_restrictions(path: Sequence[der.Certificate], usage: Usage, now: datetime.datetime) -> None:
     """Check the limits that the CAs have set: times, uses and names. These are never tolerated."""
     check_validity(path, now)

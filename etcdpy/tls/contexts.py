@@ -12,16 +12,18 @@ from __future__ import annotations
 
 import contextvars
 import ssl
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.tls import openssl
 from etcdpy.tls.alerts import explain
 from etcdpy.tls.anchors import anchor_pem, choose_anchor
 from etcdpy.tls.certificates import BadCertificate
+from etcdpy.tls.chains import complete_chain
 from etcdpy.tls.files import read_authorities, read_key_pair
 from etcdpy.tls.identity import RevocationLists
 from etcdpy.tls.settings import BadTls, configure_protocol
-from etcdpy.tls.verifier import Verifier
+from etcdpy.tls.verifier import Verifier, now
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -133,7 +135,7 @@ class _Generation:
 
     Attributes:
         first: the context in which connections begin.
-        last: the same without the callback.
+        last: for after the handshake; it has neither the callback nor the CAs.
         verifier: None if the other side is not verified.
     """
 
@@ -150,8 +152,12 @@ class _Generation:
         trusted = openssl.system_authorities() if setup.ca is None else read_authorities(setup.ca, warn)
         self.verifier = Verifier(setup, trusted, revocations, warn)
         self.first = self._create()
-        for context in (self.first, self.last):
-            openssl.load_authorities(context, trusted)
+        openssl.load_authorities(self.first, trusted)
+        if not setup.is_server and self._pair is not None and len(self._pair.certificates) == 1:
+            # OpenSSL adds intermediate CAs from those of its context, but a caller sends its certificate
+            # after it has moved to the context of an anchor.
+            chain = complete_chain(self._pair.certificates[0], trusted, now())
+            self._pair = replace(self._pair, certificates=chain)
         # Private, but present in every Python since 3.8. Without it, OpenSSL's rules apply in addition.
         self.first._msg_callback = _on_message  # type: ignore[attr-defined]
 

@@ -199,6 +199,21 @@ def test_without_access_to_the_chain_a_caller_is_refused(monkeypatch):
     assert (verdict, "does not provide its chain" in text) == (REFUSED, True)
 
 
+def test_a_member_sends_the_intermediate_authorities_of_its_ca_file():
+    root = table.ca()
+    contexts = []
+    for is_server in (False, True):
+        upper = table.ca(root)
+        issuing = table.ca(upper)
+        case = table.case(
+            by=issuing, sent=[], trusted=[replace(issuing, days=(-9, -2)), issuing, upper, root]
+        )
+        contexts.append(
+            ReloadingContext(Setup(is_server=is_server, cert=case.cert, key=case.key, ca=case.ca))
+        )
+    assert handshake(*contexts, host="127.0.0.1")[1].getpeercert()
+
+
 def test_records_pass_no_callback():
     for name in (PLAIN, "negative serial"):
         case = table.cases()[name]
