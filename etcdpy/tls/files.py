@@ -10,6 +10,7 @@ import base64
 import binascii
 import codecs
 import re
+import ssl
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -18,6 +19,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 
 from etcdpy.tls import der
+from etcdpy.tls.private_file import as_file
 from etcdpy.tls.settings import BadTls
 
 if TYPE_CHECKING:
@@ -79,15 +81,15 @@ def read_key_pair(cert: Source, key: Source, warn: Warn = lambda text: None) -> 
     certificates = _certificates(cert_file)
     key_file = _PemFile(key, "key", warn)
     label, content = _private_key(key_file)
+    pair = KeyPair(certificates, encode_pem(label, content))
     try:
         private = serialization.load_der_private_key(content, None, unsafe_skip_rsa_key_validation=True)
-    except UnsupportedAlgorithm:
-        pass  # OpenSSL may know the algorithm, and compares the keys when it loads them
-    except (ValueError, TypeError) as error:
-        raise key_file.error("contains a key that cannot be parsed", _COPY_AGAIN) from error
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        # OpenSSL and Go also read RSA keys with three primes, and the EC keys of old tools.
+        _check_match(cert_file, key_file, [_matches_in_openssl(pair, key_file)])
     else:
         _check_match(cert_file, key_file, [_has_key(one, private.public_key()) for one in certificates])
-    return KeyPair(certificates, encode_pem(label, content))
+    return pair
 
 
 def read_as_pem(
@@ -234,6 +236,20 @@ def _has_key(certificate: der.Certificate, key: object) -> bool | None:
         return serialization.load_der_public_key(certificate.public_key) == key
     except (ValueError, UnsupportedAlgorithm):
         return None
+
+
+def _matches_in_openssl(pair: KeyPair, key_file: _PemFile) -> bool:
+    """Return whether the key belongs to the first certificate. Raises `BadTls` if OpenSSL cannot parse it."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.set_ciphers("@SECLEVEL=0:ALL")
+    try:
+        with as_file(certificates_pem(pair.certificates[:1]) + pair.key_pem) as path:
+            context.load_cert_chain(path)
+    except ssl.SSLError as error:
+        if error.reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
+            return False
+        raise key_file.error("contains a key that cannot be parsed", _COPY_AGAIN) from error
+    return True
 
 
 def _check_match(cert_file: _PemFile, key_file: _PemFile, matches: list[bool | None]) -> None:

@@ -5,24 +5,24 @@ from __future__ import annotations
 import contextlib
 import os
 import ssl
-import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.tls import der
 from etcdpy.tls.certificates import BadCertificate
 from etcdpy.tls.files import certificates_pem, read_certificates
+from etcdpy.tls.private_file import as_file
 from etcdpy.tls.settings import BadTls
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable
 
     from etcdpy.tls.files import KeyPair
 
 
 def load_key_pair(context: ssl.SSLContext, pair: KeyPair) -> None:
     """Give a context its own certificate. Raises `OSError`."""
-    with _as_file(certificates_pem(pair.certificates) + pair.key_pem) as path:
+    with as_file(certificates_pem(pair.certificates) + pair.key_pem) as path:
         context.load_cert_chain(path)
 
 
@@ -35,23 +35,8 @@ def load_authorities(context: ssl.SSLContext, trusted: Iterable[der.Certificate]
 
 def load_anchor(context: ssl.SSLContext, pem: bytes) -> None:
     """Load a certificate with marks of trust, which OpenSSL reads only from files. Raises `OSError`."""
-    with _as_file(pem) as path:
+    with as_file(pem) as path:
         context.load_verify_locations(path)
-
-
-@contextlib.contextmanager
-def _as_file(data: bytes) -> Iterator[str]:
-    """Yield the path of a private file with the data. On Linux it exists only in memory."""
-    if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
-        with open(os.memfd_create("tls"), "wb") as file:
-            file.write(data)
-            file.flush()
-            yield f"/proc/self/fd/{file.fileno()}"
-    else:
-        with tempfile.TemporaryDirectory(prefix="etcdpy-") as directory:
-            path = Path(directory, "tls.pem")
-            path.write_bytes(data)
-            yield str(path)
 
 
 def system_authorities() -> tuple[der.Certificate, ...]:

@@ -91,8 +91,14 @@ def test_a_failed_reload_is_tried_again_although_the_files_stay_the_same(tmp_pat
     assert handshake(client, ours)[0].getpeercert(binary_form=True) == read_certificates(cert)[0].data
 
 
-def test_files_are_loaded_without_the_memory_files_of_linux(monkeypatch):
-    monkeypatch.delattr("os.memfd_create", raising=False)
+@pytest.mark.parametrize("is_forbidden", [False, True], ids=["missing", "forbidden"])
+def test_files_are_loaded_without_the_memory_files_of_linux(monkeypatch, is_forbidden):
+    def forbid(name):
+        raise PermissionError(errno.EPERM, "Operation not permitted")
+
+    monkeypatch.setattr("os.memfd_create", forbid, raising=False)
+    if not is_forbidden:
+        monkeypatch.delattr("os.memfd_create")
     case = issue(usage=table.ENCIPHER)
     ours = ReloadingContext(Setup(is_server=True, cert=case.cert, key=case.key, ca=case.ca))
     assert handshake(presenting(case, is_server=False), ours)[1].getpeercert()

@@ -12,10 +12,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.config.settings import Config
-from etcdpy.tls.files import certificates_pem, read_authorities, read_key_pair
+from etcdpy.tls.files import certificates_pem, encode_pem, read_authorities, read_key_pair
 from etcdpy.tls.member_files import find_file_problems
 from etcdpy.tls.settings import BadTls
 from tests.support.pki import Authority
+from tests.tls import table
 
 BOM = b"\xef\xbb\xbf"
 PARAMETERS = b"-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n"
@@ -100,6 +101,20 @@ def test_wrong_files_are_named(authority, member, tmp_path):
     ]:
         with pytest.raises(BadTls, match=cause):
             read_key_pair(*files)
+
+
+@pytest.mark.parametrize("size", [31, 33], ids=["without leading zero", "padded"])
+def test_a_key_is_read_that_only_openssl_and_go_parse(member, size):
+    secret = 2**240 + 5
+    cert = table.Cert(table.name("old"), key=table.ec.derive_private_key(secret, table.ec.SECP256R1()))
+    curve = table.element(0xA0, bytes.fromhex("06082a8648ce3d030107"))
+    content = table.sequence(table.integer(1), table.element(0x04, secret.to_bytes(size)), curve)
+    key = encode_pem("EC PRIVATE KEY", content)
+    assert read_key_pair(cert.pem, key).key_pem == key
+    with pytest.raises(BadTls, match="does not match"):
+        read_key_pair(member.cert, key)
+    with pytest.raises(BadTls, match="cannot be parsed"):
+        read_key_pair(cert.pem, encode_pem("EC PRIVATE KEY", content.replace(b"\x2a\x86", b"\x2a\x87")))
 
 
 def test_errors_of_the_system_keep_their_classes(tmp_path, monkeypatch):

@@ -1,0 +1,31 @@
+"""Gives keys and certificates in memory a path, because Python lets OpenSSL read them only from files."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+
+@contextlib.contextmanager
+def as_file(data: bytes) -> Iterator[str]:
+    """Yield the path of a private file with the data. On Linux it exists only in memory."""
+    descriptor = None
+    if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
+        with contextlib.suppress(OSError):  # a filter of system calls may forbid it
+            descriptor = os.memfd_create("tls")
+    if descriptor is not None:
+        with open(descriptor, "wb") as file:
+            file.write(data)
+            file.flush()
+            yield f"/proc/self/fd/{descriptor}"
+    else:
+        with tempfile.TemporaryDirectory(prefix="etcdpy-") as directory:
+            path = Path(directory, "tls.pem")
+            path.write_bytes(data)
+            yield str(path)
