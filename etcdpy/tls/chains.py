@@ -29,7 +29,7 @@ KEY_ID, KEY_USAGE, BASIC_CONSTRAINTS, CRL_POINTS, POLICIES, POLICY_MAPPINGS = (
 ISSUER_KEY_ID, POLICY_CONSTRAINTS, EXTENDED_KEY_USAGE, INHIBIT_ANY_POLICY = (
     b"\x55\x1d" + bytes([last]) for last in (35, 36, 37, 54)
 )
-_ANY_USAGE, _ANY_POLICY = EXTENDED_KEY_USAGE + b"\0", POLICIES + b"\0"
+_ANY_POLICY = POLICIES + b"\0"
 _MAY_BE_CRITICAL = frozenset(
     {KEY_USAGE, BASIC_CONSTRAINTS, CRL_POINTS, EXTENDED_KEY_USAGE}
     | {POLICIES, POLICY_MAPPINGS, POLICY_CONSTRAINTS, INHIBIT_ANY_POLICY}
@@ -56,8 +56,8 @@ CertificatePath = tuple[der.Certificate, ...]
 class Usage(Enum):
     """What the other side of a connection uses its certificate for. The value is the object identifier."""
 
-    SERVER = bytes.fromhex("2b06010505070301")
-    CLIENT = bytes.fromhex("2b06010505070302")
+    SERVER = der.SERVER_AUTH
+    CLIENT = der.CLIENT_AUTH
 
 
 def find_path(
@@ -103,7 +103,7 @@ def check_restrictions(path: Sequence[der.Certificate], usage: Usage, now: datet
     try:
         for certificate in path:
             usages = extended_key_usages(certificate)
-            if usages and usage.value not in usages and _ANY_USAGE not in usages:
+            if usages and usage.value not in usages and der.ANY_USAGE not in usages:
                 needed = f"{usage.name.lower()}Auth"
                 raise BadCertificate(f"certificate {certificate} lacks the extended key usage {needed}")
         check_name_constraints(path)

@@ -15,7 +15,7 @@ import ssl
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.tls import openssl
+from etcdpy.tls import der, openssl
 from etcdpy.tls.alerts import explain
 from etcdpy.tls.anchors import anchor_pem, choose_anchor
 from etcdpy.tls.certificates import BadCertificate
@@ -28,7 +28,6 @@ from etcdpy.tls.verifier import Verifier, now
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.tls import der
     from etcdpy.tls.settings import Setup
     from etcdpy.tls.verifier import Chain, Verified
 
@@ -149,7 +148,10 @@ class _Generation:
         self.first = self.last = self._create()
         if not setup.verifies:
             return
-        trusted = openssl.system_authorities() if setup.ca is None else read_authorities(setup.ca, warn)
+        use = der.CLIENT_AUTH if setup.is_server else der.SERVER_AUTH
+        trusted = (
+            openssl.system_authorities(use) if setup.ca is None else read_authorities(setup.ca, warn, use)
+        )
         self.verifier = Verifier(setup, trusted, revocations, warn)
         self.first = self._create()
         openssl.load_authorities(self.first, trusted)

@@ -19,6 +19,8 @@ EMAIL_ADDRESS, DNS_NAME, URI, IP_ADDRESS = 0x81, 0x82, 0x86, 0x87
 # The other string types are UTF-8 or a subset of it.
 ENCODINGS = {T61_STRING: "latin-1", UNIVERSAL_STRING: "utf-32-be", BMP_STRING: "utf-16-be"}
 ALTERNATIVE_NAME_OID = b"\x55\x1d\x11"
+# Extended key usages.
+SERVER_AUTH, CLIENT_AUTH, ANY_USAGE = map(bytes.fromhex, ("2b06010505070301", "2b06010505070302", "551d2500"))
 ATTRIBUTE_NAMES = {b"\x55\x04\x03": "CN", b"\x55\x04\x0a": "O", b"\x55\x04\x0b": "OU"}
 _TIME = re.compile(rb"(\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)Z")
 

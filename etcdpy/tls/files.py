@@ -35,7 +35,7 @@ _BEGIN = re.compile(rb"^-----BEGIN ([^\r\n-]+)-----[ \t]*\r?\n", re.MULTILINE)
 _HEADER = re.compile(rb"^.*:.*$", re.MULTILINE)
 # OpenSSL reads certificates with these labels, and Go does not.
 _OLD_LABELS = ("X509 CERTIFICATE", "TRUSTED CERTIFICATE")
-_REJECTED_USES = 0xA0
+_TRUSTED_USES, _REJECTED_USES = der.SEQUENCE, 0xA0
 _KEY_LABELS = {
     der.SEQUENCE: "PRIVATE KEY",
     der.OCTET_STRING: "EC PRIVATE KEY",
@@ -66,10 +66,16 @@ def read_certificates(source: Source, warn: Warn = lambda text: None) -> tuple[d
     return _certificates(_PemFile(source, "certificate", warn))
 
 
-def read_authorities(source: Source, warn: Warn = lambda text: None) -> tuple[der.Certificate, ...]:
-    """Return the certificates of a CA file, at least one."""
+def read_authorities(
+    source: Source, warn: Warn = lambda text: None, use: bytes | None = None
+) -> tuple[der.Certificate, ...]:
+    """Return the certificates of a CA file, at least one.
+
+    Args:
+        use: an extended key usage. CAs that OpenSSL's marks limit to other uses are left out.
+    """
     file = _PemFile(source, "CA", warn)
-    certificates = _certificates(file)
+    certificates = _certificates(file, use)
     for label in sorted({block.label for block in file.blocks if not block.label.endswith("CERTIFICATE")}):
         file.warn(f"also contains a block {label}, which etcd refuses", "keep only the certificates in it")
     return certificates
@@ -96,7 +102,7 @@ def read_as_pem(
     ca: Source | None, cert: Source | None, key: Source | None
 ) -> tuple[bytes | None, bytes | None, bytes | None]:
     """Return the CAs, the certificate and the key of a client as plain PEM, None for what is not given."""
-    authorities = None if ca is None else certificates_pem(read_authorities(ca))
+    authorities = None if ca is None else certificates_pem(read_authorities(ca, use=der.SERVER_AUTH))
     if cert is None:
         return authorities, None, None
     pair = read_key_pair(cert, cert if key is None else key)
@@ -183,7 +189,7 @@ def _blocks(data: bytes) -> list[_Block]:
     return blocks
 
 
-def _certificates(file: _PemFile) -> tuple[der.Certificate, ...]:
+def _certificates(file: _PemFile, use: bytes | None = None) -> tuple[der.Certificate, ...]:
     blocks = [block for block in file.blocks if block.label in ("CERTIFICATE", *_OLD_LABELS)]
     if not blocks:
         raise file.error(*_why_missing(file, "certificate"))
@@ -194,22 +200,44 @@ def _certificates(file: _PemFile) -> tuple[der.Certificate, ...]:
             if not any(decoded):
                 raise file.error(cause, remedy)
             file.warn(f"{cause}, which is skipped", remedy)  # as in Go
-    return tuple(filter(None, decoded))
+    found = [(one, _marks(block)) for block, one in zip(blocks, decoded, strict=True) if one is not None]
+    trusted = tuple(one for one, marks in found if use is None or _is_trusted_for(use, one, marks, file))
+    if not trusted:
+        raise file.error("marks its CAs as trusted only for other uses", "give the CA of the other side")
+    return trusted
+
+
+def _is_trusted_for(
+    use: bytes, authority: der.Certificate, marks: dict[int, set[bytes]], file: _PemFile
+) -> bool:
+    uses = {use, der.ANY_USAGE}
+    if uses & marks.get(_REJECTED_USES, set()):  # to leave it out would not keep others from sending it
+        raise file.error(f"marks {authority} as not trusted", "remove that certificate from the file")
+    return bool(uses & marks.get(_TRUSTED_USES, uses))
 
 
 def _certificate(file: _PemFile, block: _Block) -> der.Certificate | None:
     try:
-        first, *trust = der.decode_elements(block.content or b"")
+        first, *_ = der.decode_elements(block.content or b"")
         certificate = der.decode_certificate(der.encode_element(*first))
-        is_rejected = any(_REJECTED_USES in dict(der.decode_elements(one)) for _, one in trust)
+        _marks(block)
     except ValueError:
         return None
-    if is_rejected:
-        raise file.error(f"marks {certificate} as not trusted", "remove that certificate from the file")
     if block.label in _OLD_LABELS:
         cause = f"has the label {block.label} in line {block.line}, which etcd does not read"
         file.warn(cause, f"convert it with `openssl x509 -in {file.path} -out NEW.pem`")
     return certificate
+
+
+def _marks(block: _Block) -> dict[int, set[bytes]]:
+    """Return the trusted and the rejected uses that follow a certificate. Raises `ValueError`."""
+    _, *marks = der.decode_elements(block.content or b"")
+    lists = (one for _, content in marks for one in der.decode_elements(content))
+    return {
+        tag: {oid for _, oid in der.decode_elements(uses)}
+        for tag, uses in lists
+        if tag in (_TRUSTED_USES, _REJECTED_USES)
+    }
 
 
 def _private_key(file: _PemFile) -> tuple[str, bytes]:

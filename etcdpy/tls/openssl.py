@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from etcdpy.tls import der
 from etcdpy.tls.certificates import BadCertificate
-from etcdpy.tls.files import certificates_pem, read_certificates
+from etcdpy.tls.files import certificates_pem, read_authorities
 from etcdpy.tls.private_file import as_file
 from etcdpy.tls.settings import BadTls
 
@@ -39,7 +39,7 @@ def load_anchor(context: ssl.SSLContext, pem: bytes) -> None:
         context.load_verify_locations(path)
 
 
-def system_authorities() -> tuple[der.Certificate, ...]:
+def system_authorities(use: bytes = der.SERVER_AUTH) -> tuple[der.Certificate, ...]:
     """Return the CAs that the system trusts. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace its paths."""
     defaults = ssl.get_default_verify_paths()
     paths = [Path(defaults.cafile)] if defaults.cafile else []
@@ -49,7 +49,7 @@ def system_authorities() -> tuple[der.Certificate, ...]:
     found: list[der.Certificate] = []
     for path in dict.fromkeys(Path(os.path.realpath(one)) for one in paths if os.path.isfile(one)):
         with contextlib.suppress(BadTls):
-            found += read_certificates(path)
+            found += read_authorities(path, use=use)
     if hasattr(ssl, "enum_certificates"):  # Windows keeps them in a store
         for data in ssl.create_default_context().get_ca_certs(binary_form=True):
             with contextlib.suppress(ValueError):

@@ -214,6 +214,19 @@ def test_a_member_sends_the_intermediate_authorities_of_its_ca_file():
     assert handshake(*contexts, host="127.0.0.1")[1].getpeercert()
 
 
+@pytest.mark.parametrize(
+    ("tag", "use", "verdict"),
+    [(0x30, "02", TOLERATED), (0x30, "01", REFUSED), (0xA0, "01", TOLERATED), (0xA0, "04", TOLERATED)],
+    ids=["for clients", "only for servers", "not for servers", "not for e-mail"],
+)
+def test_a_ca_is_trusted_only_for_the_uses_that_its_marks_allow(tag, use, verdict):
+    case = table.cases()[PLAIN]
+    marks = table.sequence(table.element(tag, bytes.fromhex("06082b060105050703" + use)))
+    marked = table.encode_pem("TRUSTED CERTIFICATE", read_certificates(case.ca)[0].data + marks)
+    ours = verifying(marked + table.ca().pem, is_server=True)
+    assert outcome(ours, presenting(case, is_server=False))[0] == verdict
+
+
 def test_records_pass_no_callback():
     for name in (PLAIN, "negative serial"):
         case = table.cases()[name]
