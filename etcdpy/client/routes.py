@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import os
 import re
 import ssl
 import time
@@ -124,6 +125,7 @@ class Routes:
 
         tls = self._tls
         ca, cert, key = (None if one == b"" else one for one in self._files)
+        ca = ca or os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH") or None  # limits what grpcio trusts
         setup = Setup(
             is_server=False, cert=cert, key=key, ca=ca, verifies=tls.verify, is_strict=True, protocols=["h2"]
         )

@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 
 from etcdpy.client import AsyncClient, Client, DeadlineExceeded, NotSent, Tls, Unavailable
+from etcdpy.client.routes import Routes
+from etcdpy.client.settings import Endpoint, Settings
 from etcdpy.commandline.errors import CommandError
 from etcdpy.ctl.client import TlsOptions
 from etcdpy.tls.contexts import ReloadingContext
@@ -140,6 +142,18 @@ def test_a_client_reaches_a_server_that_grpcio_refuses(server, tmp_path, blockin
     assert tunnels()
     blocking(client.close())
     eventually(lambda: not tunnels())
+
+
+def test_the_tunnel_trusts_the_file_that_replaces_the_authorities_of_grpcio(server, tmp_path, monkeypatch):
+    issue(key=table.key("ed25519")).write(server.directory / "pki")
+    cert, key, ca = issue().write(tmp_path)
+    routes = Routes(Settings(tls=Tls(cert=cert, key=key), dial_timeout=30))
+    other, endpoint = table.case().write(tmp_path / "other")[2], Endpoint.parse(server.endpoint)
+    monkeypatch.setenv("SSL_CERT_FILE", str(ca))
+    for roots in (other, ca):
+        monkeypatch.setenv("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", str(roots))
+        assert routes.open_tunnel(endpoint) == (roots == ca)
+    routes.close()
 
 
 def test_a_stream_may_be_the_first_call(server, tmp_path):
