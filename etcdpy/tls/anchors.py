@@ -7,6 +7,7 @@ verifies the leaf once more, and all leaves of a CA share one context. An unusua
 
 from __future__ import annotations
 
+import functools
 from typing import TYPE_CHECKING
 
 from etcdpy.tls import chains, der
@@ -21,6 +22,7 @@ _NETSCAPE_TYPE = bytes.fromhex("6086480186f8420101")
 _KEY_ID, _ISSUER_SERIAL, _REJECTED_USES = 0x80, 0x82, 0xA0
 
 
+@functools.lru_cache(maxsize=256)  # callers connect again and again
 def choose_anchor(path: CertificatePath, usage: Usage) -> der.Certificate:
     """Return the issuer of the leaf, or the leaf if OpenSSL might refuse it below that issuer."""
     try:
