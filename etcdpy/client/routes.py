@@ -125,7 +125,8 @@ class Routes:
 
         tls = self._tls
         ca, cert, key = (None if one == b"" else one for one in self._files)
-        ca = ca or os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH") or None  # limits what grpcio trusts
+        if ca is None and not any(map(os.environ.get, ("SSL_CERT_FILE", "SSL_CERT_DIR"))):
+            ca = os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH") or None  # limits what grpcio trusts
         setup = Setup(
             is_server=False, cert=cert, key=key, ca=ca, verifies=tls.verify, is_strict=True, protocols=["h2"]
         )

@@ -149,10 +149,13 @@ def test_the_tunnel_trusts_the_file_that_replaces_the_authorities_of_grpcio(serv
     cert, key, ca = issue().write(tmp_path)
     routes = Routes(Settings(tls=Tls(cert=cert, key=key), dial_timeout=30))
     other, endpoint = table.case().write(tmp_path / "other")[2], Endpoint.parse(server.endpoint)
-    monkeypatch.setenv("SSL_CERT_FILE", str(ca))
-    for roots in (other, ca):
+    for name in ("SSL_CERT_FILE", "SSL_CERT_DIR"):
+        monkeypatch.delenv(name, raising=False)
+    for roots in (ca, other):
         monkeypatch.setenv("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", str(roots))
         assert routes.open_tunnel(endpoint) == (roots == ca)
+    monkeypatch.setenv("SSL_CERT_FILE", str(ca))
+    assert routes.open_tunnel(endpoint)
     routes.close()
 
 
