@@ -38,6 +38,14 @@ def test_text_keeps_its_line_ends_and_other_control_characters(console, etcd_cli
         assert etcd_client.get(f"k{number}").value == after
 
 
+def test_an_empty_line_after_a_carriage_return_stays(console, etcd_client):
+    start_editing(console)
+    etcd_client.put("k", "a\rold\nz\n")
+    review(console, "k", lambda text: text.replace("old", "")).get_by_role("button", name="Save").click()
+    expect(value(console)).not_to_contain_text("old")
+    assert etcd_client.get("k").value == b"a\r\r\nz\n"
+
+
 def test_a_difference_of_line_ends_is_visible(console, etcd_client):
     revision = etcd_client.put("k", "line\r\n").header.revision
     etcd_client.put("k", "line\n")

@@ -22,7 +22,8 @@ export function restoreLineEnds(original, edited) {
   for (const {left, right} of compareLines(withPlainLineEnds(original), edited)) {
     const end = left === null ? usual : ends[line++] ?? usual;
     if (right !== null) {
-      parts.push(right, end);
+      // An empty line between `\r` and `\n` would vanish, because together they are one line end.
+      parts.push(right, !right && end === "\n" && parts.at(-1) === "\r" ? "\r\n" : end);
     }
   }
   return parts.slice(0, -1).join("");
