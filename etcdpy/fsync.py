@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 # Errors of a file system that lacks an operation, for example SMB. Any other error means that data is lost.
 UNSUPPORTED: Final = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL)
+# Errors of a write that end when some space is freed.
+NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT)
 
 BACKGROUND_INTERVAL_S: Final = 0.05
 PIECE_BYTES: Final = 4 << 20
@@ -88,7 +90,7 @@ class BackgroundSync:
 
     def _run(self) -> None:
         try:
-            with self._path.open("r+b", buffering=0) as file:
+            with self._path.open("rb", buffering=0) as file:
                 self._follow(file.fileno())
         except OSError as error:
             self._error = error

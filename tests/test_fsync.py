@@ -123,6 +123,8 @@ def test_background_sync_leaves_less_than_a_piece_to_the_last_sync(tmp_path, mon
     write_piece, written = fsync._write_piece, []
 
     def record(descriptor, start):
+        # With a umask such as 0277, the file cannot be opened for writing again.
+        assert fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_RDONLY
         written.append(start // fsync.PIECE_BYTES)
         return write_piece(descriptor, start)
 

@@ -5,6 +5,7 @@ After a defragmentation the old file has no name, and stays open until its views
 """
 
 import fcntl
+import mmap
 import os
 from collections.abc import Callable
 from contextlib import suppress
@@ -27,7 +28,7 @@ from etcdpy.backend.errors import (
 from etcdpy.backend.file_check import check_file
 from etcdpy.backend.reader import Reader
 from etcdpy.backend.tally import Tally
-from etcdpy.fsync import sync_path
+from etcdpy.fsync import NO_ROOM, sync_path
 
 # Reserved address space, which uses no disk or memory. It is halved until the operating system accepts it.
 MAP_BYTES: Final = 1 << 40
@@ -232,6 +233,7 @@ def engine_options(path: Path) -> dict[str, Any]:
 def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environment:
     engine = engine_options(path)
     map_bytes = fit_map(path, map_bytes)
+    _create_readers(readers_of(path))
     while True:
         try:
             return lmdb.open(
@@ -249,3 +251,17 @@ def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environm
             if map_bytes <= MAP_BYTES_MIN:
                 raise
             map_bytes //= 2
+
+
+def _create_readers(path: Path) -> None:
+    """Write the first page of a new table of readers.
+
+    LMDB would write it through a memory map, and on a full volume that is a bus error.
+    """
+    try:
+        if not path.exists() or not path.stat().st_size:
+            path.touch(0o600)
+            path.write_bytes(bytes(mmap.PAGESIZE))
+    except OSError as error:
+        if error.errno in NO_ROOM:  # LMDB reports the other errors when it opens the file
+            raise lmdb.DiskError(str(error.strerror)) from error

@@ -7,12 +7,14 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from contextlib import suppress
 from pathlib import Path
 
 import grpc
 import pytest
 
+from etcdpy.backend import Backend
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client, Refusal
 from tests.support.programs import Kind, candidate_kind
@@ -30,11 +32,16 @@ MOUNT = 'mount -t tmpfs -o size="$0",mode=700 tmpfs "$1" && shift && exec "$@"'
 NAMESPACE = ("unshare", "--user", "--map-root-user", "--mount")
 
 
-def on_small_disk(directory: Path, size: str) -> Server:
+def with_small_disk(directory: Path, size: str) -> tuple[str, ...]:
+    """Return the beginning of a command for which `directory / "data"` is a volume of this size."""
     if subprocess.run([*NAMESPACE, "true"], check=False, capture_output=True).returncode:
         pytest.skip("needs a mount namespace")
     (directory / "data").mkdir()
-    command = (*NAMESPACE, "sh", "-c", MOUNT, size, str(directory / "data"))
+    return (*NAMESPACE, "sh", "-c", MOUNT, size, str(directory / "data"))
+
+
+def on_small_disk(directory: Path, size: str) -> Server:
+    command = with_small_disk(directory, size)
     return Server(Kind("etcdpy", (*command, *candidate_kind("etcdpy").command)), directory)
 
 
@@ -159,6 +166,17 @@ def test_a_defragmentation_without_space_fails_alone(tmp_path: Path) -> None:
         with pytest.raises(grpc.RpcError, match="no space for the database"):
             client.call(pb.DefragmentRequest())
         client.call(pb.PutRequest(key=b"after"))
+
+
+@pytest.mark.external
+def test_a_restore_to_a_volume_without_a_free_page_says_so_and_leaves_nothing(tmp_path: Path) -> None:
+    Backend.open(tmp_path / "db").close()
+    restore = '"$0" -m etcdpy.utl.main snapshot restore db --skip-hash-check --data-dir=data/new'
+    script = f"cat /dev/zero > data/filler; {restore}; echo $?; ls data"
+    command = (*with_small_disk(tmp_path, "1m"), "sh", "-c", script, sys.executable)
+    result = subprocess.run(command, cwd=tmp_path, check=True, capture_output=True, text=True)
+    assert result.stdout.split() == ["1", "filler"]
+    assert "no space for the database" in result.stderr
 
 
 def test_a_removed_data_directory_stops_the_member(tmp_path: Path) -> None:
