@@ -29,7 +29,7 @@ if not __debug__:
 
 from etcdpy import process, wal
 from etcdpy.auth import AuthError
-from etcdpy.backend import BackendError, explained
+from etcdpy.backend import BackendError, BackendFull, explained
 from etcdpy.cluster.bootstrap import BootstrapError
 from etcdpy.cluster.membership import CorruptMembership
 from etcdpy.cluster.urls import parse_urls
@@ -356,7 +356,10 @@ class Server:
         if self._is_broken:
             backend.abandon()  # the write-ahead log has everything that is missing there
         else:
-            backend.close()
+            try:
+                backend.close()
+            except BackendFull as error:
+                self.log.warn("the latest changes are only in the log", error=error)
         os.close(self.lock)
         if self._tracing is not None:
             await self._tracing.close()

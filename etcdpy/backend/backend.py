@@ -146,12 +146,18 @@ class Backend(Layers):
             )
 
     def close(self) -> None:
-        """Flush and close the file. After a failure, and on a full volume, it is not flushed."""
+        """Flush and close the file. After a failure, and while a flush waits for room, it is not flushed.
+
+        Raises:
+            BackendError: the flush has failed. The file is closed all the same.
+        """
         if self._closed:
             return
-        if self.failure is None and self.lack_of_room is None:
-            self.flush_sync()
-        self.abandon()
+        try:
+            if self.failure is None and self.lack_of_room is None:
+                self.flush_sync()
+        finally:
+            self.abandon()
 
     def abandon(self) -> None:
         """Close the file without flushing, as after a crash."""

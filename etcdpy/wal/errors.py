@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from etcdpy.fsync import NO_ROOM
+
 if TYPE_CHECKING:
     from pathlib import Path
 
@@ -85,13 +87,18 @@ class LogFailed(WalError):
 
 
 class SnapshotFailed(WalError):
-    """A snapshot file could not be written."""
+    """A snapshot file could not be written.
+
+    Attributes:
+        lacks_room: whether the volume is full.
+    """
 
     def __init__(self, path: Path, error: OSError) -> None:
         super().__init__(
             f"{path}: the disk refused ({error}). What was acknowledged is safe in the log. Free some space "
             "or replace the disk, then restart this member."
         )
+        self.lacks_room = error.errno in NO_ROOM
 
 
 class CorruptSnapshot(WalError):

@@ -8,6 +8,7 @@ renamed to `*.broken`. Then the next older one is used, if the log still has the
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
@@ -66,6 +67,10 @@ class SnapshotFiles:
             written = perf_counter()
             files.fdatasync(descriptor)
             self.metrics.syncs_s.observe(perf_counter() - written)
+        except OSError:
+            with suppress(OSError):
+                files.remove(staging)
+            raise
         finally:
             files.close(descriptor)
         files.rename(staging, path)

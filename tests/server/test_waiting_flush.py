@@ -1,7 +1,9 @@
 """A single member whose database cannot be written for lack of room goes on reading, and loses nothing."""
 
 import asyncio
+import errno
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 import pytest
 
@@ -13,6 +15,7 @@ from etcdpy.client import AsyncClient, NoSpace, prefix
 from etcdpy.config.settings import Config
 from etcdpy.logs.logger import Logger
 from etcdpy.server.space import waiting_flush
+from etcdpy.wal import snapshot_files
 from tests.server.test_long_work import result_of
 from tests.support.waiting import wait_until
 
@@ -24,8 +27,8 @@ def fail_to_write(*_):
 
 
 @asynccontextmanager
-async def running(directory):
-    server = await embed.start(Config.for_test(directory), Logger.silent())
+async def running(directory, **settings):
+    server = await embed.start(replace(Config.for_test(directory), **settings), Logger.silent())
     server.member.state.store.rows_max = 4  # so that every delete is a large entry
     try:
         async with asyncio.timeout(60), AsyncClient(server.client_urls[0].removeprefix("http://")) as client:
@@ -63,5 +66,42 @@ def test_reads_go_on_also_after_a_restart_and_the_flush_is_repeated(tmp_path, mo
             await wait_until(lambda: backend.lack_of_room is None)
         async with running(tmp_path) as (server, client):
             assert await keys_of(client) == [b"kept"]
+
+    asyncio.run(scenario())
+
+
+def test_a_stop_leaves_to_the_log_what_does_not_fit(tmp_path, monkeypatch):
+    async def scenario():
+        async with running(tmp_path, backend_batch_interval_s=3600) as (_, client):
+            await client.put("kept", "")
+            monkeypatch.setattr(backend_module, "write_batch", fail_to_write)
+        monkeypatch.undo()
+        async with running(tmp_path) as (_, client):
+            assert await keys_of(client) == [b"kept"]
+
+    asyncio.run(scenario())
+
+
+def test_a_raft_snapshot_without_room_is_skipped(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    async def put_more(client):
+        for number in range(len(await keys_of(client)), 30)[:10]:
+            await client.put(str(number), "")
+
+    async def scenario():
+        monkeypatch.setattr(snapshot_files, "write_all", refuse)
+        for _ in range(2):
+            async with running(tmp_path, snapshot_count=3) as (server, client):
+                await put_more(client)
+                await result_of(server.api.hash)  # after the flush for the snapshot
+                await client.delete("missing")  # after its file
+        assert not list(tmp_path.rglob("*.snap"))
+        async with running(tmp_path, snapshot_count=3) as (_, client):
+            monkeypatch.undo()
+            await put_more(client)
+            await wait_until(lambda: list(tmp_path.rglob("0*.snap")))
+            assert len(await keys_of(client)) == 30
 
     asyncio.run(scenario())

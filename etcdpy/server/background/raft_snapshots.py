@@ -62,15 +62,22 @@ class RaftSnapshots:
 
     def _write_snapshot(self, snapshot: Snapshot) -> None:
         member, index = self._member, snapshot.metadata.index
+        is_skipped = False
+
+        def skipped() -> None:
+            nonlocal is_skipped
+            is_skipped = True
 
         def written(error: Exception | None) -> None:
             self._is_snapshotting = False
-            if error is None:
-                member.log.info("saved snapshot", **{"snapshot-index": index})
-            else:
+            if error is not None:
                 member.fail("failed to save a snapshot", error)
+            elif is_skipped:
+                member.log.warn("skipped a snapshot because the volume is full", **{"snapshot-index": index})
+            else:
+                member.log.info("saved snapshot", **{"snapshot-index": index})
 
-        if self._disk.submit(self._storage.snapshot_job(snapshot), written):
+        if self._disk.submit(self._storage.snapshot_job(snapshot, skipped), written):
             written(None)
         self._compact_log(index)
         self._snapshot_at_bytes = max(LOG_BYTES_MAX, member.node.log_bytes + LOG_BYTES_MAX // 2)

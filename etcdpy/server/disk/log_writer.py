@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.proto.raft_pb2 import Snapshot
 from etcdpy.raft import codec as raft_codec
-from etcdpy.wal import SnapshotRecord, WalError
+from etcdpy.wal import SnapshotFailed, SnapshotRecord, WalError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -155,14 +155,30 @@ class RaftStorage:
         """Return a reader for saved entries, which may be used on the event loop."""
         return self._log.entry_reader()
 
-    def snapshot_job(self, snapshot: Snapshot) -> Callable[[], None]:
+    def snapshot_job(self, snapshot: Snapshot, on_skipped: Callable[[], None]) -> Callable[[], None]:
         """Return a job that saves a raft snapshot and releases the log segments that it covers.
 
-        The caller has made the backend durable up to the snapshot's index.
+        The caller has made the backend durable up to the snapshot's index. If the volume has no room for the
+        file, the job calls `on_skipped` and releases nothing: the member can start from the snapshot before.
         """
         state, self._unsaved = self._unsaved, None
         encoded = None if state is None else raft_codec.encode_hard_state(state)
-        return self._snapshot_job(snapshot, lambda: self._log.append([], encoded, sync=True))
+
+        def append() -> None:
+            self._log.append([], encoded, sync=True)
+
+        save = self._snapshot_job(snapshot, append)
+
+        def job() -> None:
+            try:
+                save()
+            except SnapshotFailed as failure:
+                if not failure.lacks_room:
+                    raise
+                append()
+                on_skipped()
+
+        return job
 
     def _snapshot_job(self, snapshot: Snapshot, append: Callable[[], None]) -> Callable[[], None]:
         metadata = snapshot.metadata
