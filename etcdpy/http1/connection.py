@@ -215,6 +215,9 @@ class ServerConnection(FlowControl):
                 if _HOST.fullmatch(value.strip()) is None:
                     self._reject(400, "malformed Host header")
                     return
+            elif name == "transfer-encoding" and (name in headers or value.strip().lower() != b"chunked"):
+                self._reject(501)  # the parser would accept other codings before `chunked`, and ignore them
+                return
             headers.setdefault(name, value.strip().decode("latin-1"))
         version = parser.get_http_version()
         if version not in ("1.0", "1.1"):
@@ -226,7 +229,11 @@ class ServerConnection(FlowControl):
         else:
             target = self._target.decode("latin-1")
             method = parser.get_method().decode()
-            keep_alive = parser.should_keep_alive() and not self._heads.has_mixed_line_ends
+            # A proxy may have seen another end of this request. HTTP/1.0 has no chunks (RFC 9112, 6.1).
+            is_ambiguous = self._heads.has_mixed_line_ends or (
+                version == "1.0" and "transfer-encoding" in headers
+            )
+            keep_alive = parser.should_keep_alive() and not is_ambiguous
             request = Http1Request(self, method, target, headers, keep_alive=keep_alive)
             self._body_bytes_left = request.body.length or 0
             request.is_http10 = version == "1.0"

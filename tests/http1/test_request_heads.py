@@ -62,6 +62,13 @@ async def test_heads_are_accepted_and_bodies_unchanged_in_pieces_of_any_size():
         (CHUNKED + b"0\r\n\n", b"400"),
         (with_lf(get("/", "Content-Length: 5", "Transfer-Encoding: chunked")) + b"0\r\n\r\n", b"400"),
         (with_lf(get("/", "X: y", " Content-Length: 5")), b"400"),
+        (get("/", "Transfer-Encoding: gzip, chunked") + b"0\r\n\r\n", b"501"),
+        (get("/", "Transfer-Encoding: identity", "Transfer-Encoding: chunked") + b"0\r\n\r\n", b"501"),
+        (get("/", "Connection: Upgrade", "Upgrade: h2c", "Transfer-Encoding: gzip"), b"501"),
+        (
+            b"GET /a HTTP/1.0\r\nConnection: keep-alive\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+            b"GET /a ",
+        ),
     ],
 )
 def test_no_request_is_served_after_an_ambiguous_one(first, answer):
