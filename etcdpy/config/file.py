@@ -120,8 +120,8 @@ def _read_block(block: Mapping[object, object], prefix: str, document: Document,
         key = prefix + str(written).lower()
         line = document.lines.get(key, 0)
         if key not in KEYS and key not in BLOCKS:
-            # Without a space after its colon, a key contains the value, which may be a secret.
-            name = re.split("[:=]", key)[0]
+            # Without a colon and a space, a key contains the value, which may be a secret.
+            name = re.split("[:= \t]", key)[0]
             hint = key_hint(key, BLOCKS) if name == key else SYNTAX_HINT
             found.warnings.append(FileWarning(line, f"ignored unknown key {name} in the config file", hint))
         elif value is None:

@@ -26,6 +26,8 @@ LINE_HINTS = (
     (r'"[^"]*\\', "put a value with backslashes in single quotes"),
     (r":\s+([*&!%@`]|\[[0-9a-fA-F:]+\]:|.*:(\s|$))", "put the value in quotes"),
 )
+# A password that begins with `*`, `&` or `!` is taken for one of these, and an error would quote it.
+_QUOTED_NAME = re.compile(r"(?:(?<=alias)|(?<=anchor)|(?<=tag)|(?<=handle)) ['\"].*")
 _KEY_OR_COMMENT = re.compile(r"^\s*(#|-|$)|:(\s|$)", re.ASCII)
 
 
@@ -159,6 +161,7 @@ def _line_of(error: Exception, text: str) -> int:
 def _syntax_error(error: Exception, text: str) -> ConfigError:
     line = _line_of(error, text)
     problem = getattr(error, "problem", None) or getattr(error, "reason", None) or type(error).__name__
+    problem = _QUOTED_NAME.sub("", problem)
     start = getattr(error, "context_mark", None)
     # A missing colon is noticed only in the next line.
     if start is not None and "expected ':'" in problem:

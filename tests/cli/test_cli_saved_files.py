@@ -178,6 +178,19 @@ def test_wrong_file_gets_its_line_and_a_remedy(content, line, hint):
     assert hint in caught.value.hint
 
 
+@pytest.mark.parametrize("value", ["*hunter2", "!hunter2", "!!hunter2", "!hunter2!x", "!<hunter2>"])
+def test_password_that_yaml_takes_for_syntax_is_not_shown(value):
+    with pytest.raises(ConfigError) as caught:
+        read(f"name: a\njoin-password: {value}\n")
+    assert (caught.value.line, caught.value.hint) == (2, "put the value in quotes")
+    assert "hunter2" not in str(caught.value.fields)
+
+
+def test_password_in_a_key_is_not_shown():
+    (warning,) = read("join-password hunter2: x")[1]
+    assert "hunter2" not in str(warning)
+
+
 def test_deep_nesting_is_refused():
     with pytest.raises(ConfigError, match="error converting YAML"):
         read("- " * 100_000)
