@@ -26,6 +26,7 @@ from etcdpy.tls.contexts import ReloadingContext
 from etcdpy.tls.files import read_authorities, read_certificates, read_key_pair
 from etcdpy.tls.identity import has_name
 from etcdpy.tls.member_files import find_file_problems
+from etcdpy.tls.private_file import has_files_in_memory
 from etcdpy.tls.setups import client_port_setup, peer_setups
 
 if TYPE_CHECKING:
@@ -174,13 +175,16 @@ def _check_tls(config: Config, found: Findings) -> None:
         read_key_pair(config.discovery_cert, config.discovery_key, found.warnings.append)
     if errors:
         return
-    # OpenSSL may refuse a key or a cipher suite. Without a certificate, a setup would write one.
+    # OpenSSL may refuse a key or a cipher suite. Without a certificate, a setup would write one,
+    # and without files in memory it would write a copy of the key.
     if config.cert_file:
-        ReloadingContext(client_port_setup(config, ()))
+        if has_files_in_memory():
+            ReloadingContext(client_port_setup(config, ()))
         _check_names(config.cert_file, config.advertise_client_urls, found)
     if config.peer_cert_file:
-        for setup in peer_setups(config):
-            ReloadingContext(setup)
+        if has_files_in_memory():
+            for setup in peer_setups(config):
+                ReloadingContext(setup)
         _check_names(config.peer_cert_file, config.initial_advertise_peer_urls, found)
         _check_peer_trust(config, now, found)
 

@@ -12,11 +12,16 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 
+def has_files_in_memory() -> bool:
+    """Return whether this system offers a file that is on no disk."""
+    return hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir()
+
+
 @contextlib.contextmanager
 def as_file(data: bytes) -> Iterator[str]:
     """Yield the path of a private file with the data. On Linux it exists only in memory."""
     descriptor = None
-    if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
+    if has_files_in_memory():
         with contextlib.suppress(OSError):  # a filter of system calls may forbid it
             descriptor = os.memfd_create("tls")
     if descriptor is not None:

@@ -2,6 +2,7 @@
 
 import os
 import socket
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -71,6 +72,13 @@ def test_each_mistake_gets_one_error(check, flag, error):
     assert code == 1
     assert line.startswith("error: ")
     assert error in line
+
+
+def test_no_key_is_written_on_a_system_without_files_in_memory(check, tmp_path, monkeypatch):
+    flags = Authority(tmp_path).server().server_flags
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    monkeypatch.setattr(tempfile, "mkdtemp", lambda *_: pytest.fail("a directory was created"))
+    assert check("--name=a", "--data-dir=d", *flags) == (0, [])
 
 
 def test_certificates_are_read_and_all_errors_reported(check, tmp_path):
