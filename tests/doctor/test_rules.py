@@ -178,6 +178,11 @@ def test_a_learner_is_no_part_of_the_quorum():
     assert found.findings[0].remedy.endswith("etcdpyctl member promote 3")
 
 
+def test_the_remedy_for_an_unstarted_learner_has_a_command_that_can_be_copied():
+    found = report(member(1), replace(member(3, is_learner=True), contact=None))
+    assert "      etcdpyctl member remove 3" in report_text(found, has_borders=False).splitlines()
+
+
 def test_members_without_a_quorum():
     assert codes(*(member(number, contact=NO_READ) for number in (1, 2, 3))) == "no-leader"
     alone = member(1, contact=NO_READ, metrics={"connected_peers": frozenset()})

@@ -131,12 +131,13 @@ def check_learners(seen: Observations) -> Iterator[Finding]:
     for member in seen.members:
         if member.is_learner:
             state = state_of(member, seen)
-            promote = f"etcdpyctl member promote {member.id:x}"
             if state is State.WORKS:
-                text, remedy = "is a learner that has caught up, but does not vote.", f"Promote it: {promote}"
+                text = "is a learner that has caught up, but does not vote."
+                remedy = f"Promote it: etcdpyctl member promote {member.id:x}"
             else:
                 text = f"is a learner that has {'never started' if member.contact is None else 'a problem'}."
-                remedy = f"When it has caught up: {promote}. If it is not needed: etcdpyctl member remove ID"
+                remove = f"etcdpyctl member remove {member.id:x}"
+                remedy = f"Promote it when it has caught up. If it is not needed: {remove}"
             yield _warning(member, "learner", text, remedy)
 
 
