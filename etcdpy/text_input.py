@@ -35,8 +35,13 @@ def decode_password(data: bytes) -> str:
 
 
 def text_bytes(text: str) -> bytes:
-    """Return the bytes of an argument or of standard input. `os.fsencode` changes invalid ones on Windows."""
+    """Return the bytes of an argument. `os.fsencode` changes invalid ones on Windows."""
     return text.encode(sys.getfilesystemencoding(), "surrogateescape")
+
+
+def as_argument(text: str) -> str:
+    """Return a text from UTF-8 as the locale decodes the same bytes in an argument."""
+    return text.encode("utf-8", "surrogateescape").decode(sys.getfilesystemencoding(), "surrogateescape")
 
 
 def unwrap(text: str) -> str:

@@ -16,7 +16,7 @@ from etcdpy.ctl.printer import write
 from etcdpy.ctl.standard_input import read_line
 from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.text_input import text_bytes
+from etcdpy.text_input import as_argument, text_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -98,7 +98,7 @@ def user_add(arguments: Sequence[str], options: Options) -> None:
 def _read_new_password(name: str, options: Options) -> str:
     """Prompt for a password twice, or without `--interactive` read it from standard input."""
     if not options.is_set("interactive"):
-        return first_field(read_line())
+        return as_argument(first_field(read_line()))
     password = read_password(f"Password of {name}: ")
     if not password:
         raise CommandError("empty password", EXIT_BAD_ARGUMENTS)

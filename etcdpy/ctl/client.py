@@ -23,7 +23,7 @@ from etcdpy.ctl.printer import Printer, write
 from etcdpy.ctl.standard_input import read_line
 from etcdpy.durations import duration_text
 from etcdpy.redaction import hide_in_setting, looks_secret
-from etcdpy.text_input import BOM, QUOTES, unwrap
+from etcdpy.text_input import BOM, QUOTES, as_argument, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -400,7 +400,7 @@ def read_password(prompt: str, *, keep_mark: bool = False) -> str:
         except (EOFError, UnicodeDecodeError):
             raise CommandError("failed to ask password: no line of text was entered") from None
     else:
-        password = read_line(keep_mark=keep_mark).removesuffix("\n").removesuffix("\r")
+        password = as_argument(read_line(keep_mark=keep_mark)).removesuffix("\n").removesuffix("\r")
         write("\n")
     return password
 

@@ -45,6 +45,5 @@ def _select_encoding(stream: TextIO) -> None:
     if not isinstance(stream, io.TextIOWrapper) or not isinstance(stream.buffer, io.BufferedReader):
         return
     wide = None if stream.isatty() else wide_encoding(stream.buffer.peek(4))
-    # The encoding of arguments. Python's default for a pipe on Windows is the legacy code page.
-    encoding = wide or sys.getfilesystemencoding()
-    stream.reconfigure(encoding=encoding, errors="strict" if wide else "surrogateescape")
+    # Go reads UTF-8 in any locale. Python's default for a pipe on Windows is the legacy code page.
+    stream.reconfigure(encoding=wide or "utf-8", errors="strict" if wide else "surrogateescape")

@@ -21,7 +21,7 @@ from etcdpy.ctl.log_lines import log_line
 from etcdpy.ctl.printer import write
 from etcdpy.ctl.standard_input import read_line
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.text_input import text_bytes
+from etcdpy.text_input import as_argument, text_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -95,9 +95,9 @@ def parse_compare(line: str) -> pb.Compare:
         raise _malformed(f"{line} (unknown target {target})")
     if operator not in RESULTS:
         raise _malformed(f"{line} (unknown operator {operator})")
-    compare = pb.Compare(result=RESULTS[operator], target=TARGETS[target], key=text_bytes(key))
+    compare = pb.Compare(result=RESULTS[operator], target=TARGETS[target], key=text_bytes(as_argument(key)))
     if compare.target == pb.Compare.VALUE:
-        compare.value = text_bytes(value)
+        compare.value = text_bytes(as_argument(value))
         return compare
     try:
         number = parse_int(value, 16 if target == "lease" else 10)
@@ -141,7 +141,7 @@ def _split_compare(text: str) -> tuple[str, str, str | None]:
 def parse_operation(line: str) -> pb.RequestOp:
     """Parse an operation such as `put key "a value"`, with the flags of that command. Raises CommandError."""
     try:
-        words = split_words(line)
+        words = [as_argument(word) for word in split_words(line)]
     except ValueError as error:
         raise CommandError(str(error), EXIT_INVALID_INPUT) from error
     if len(words) < 2:

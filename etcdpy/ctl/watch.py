@@ -28,7 +28,7 @@ from etcdpy.ctl.standard_input import read_line
 from etcdpy.ctl.streams import ResumingWatch
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.text_input import text_bytes
+from etcdpy.text_input import as_argument, text_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -129,7 +129,7 @@ def _run_interactively(options: Options, keys_from_environment: tuple[str, ...])
     for line in iter(read_line, ""):
         line = line.removesuffix("\n")
         try:
-            words = split_words(line)
+            words = [as_argument(word) for word in split_words(line)]
         except ValueError as error:
             raise CommandError(str(error), EXIT_INVALID_INPUT) from error
         match words[:1]:

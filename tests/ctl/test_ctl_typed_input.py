@@ -1,5 +1,8 @@
 """Endpoints, passwords, variables and standard input as people on Linux, macOS and Windows provide them."""
 
+import subprocess
+import sys
+
 import pytest
 
 from tests.support.ctl_fork_server import ForkServer
@@ -58,6 +61,16 @@ def test_txn_is_read_in_each_encoding(ctl, encoding):
     text = f'ver("{encoding}")\t=\t"0"\r\n\r\nput\t{encoding}\t"grün €"\r\n\r\n\r\n'
     assert ctl("txn", stdin=text.encode(encoding)) == (0, b"SUCCESS\n\nOK\n", "")
     assert ctl("get", encoding, "--print-value-only")[1] == "grün €\n".encode()
+
+
+def test_txn_does_not_depend_on_the_locale(ctl, server):
+    assert ctl("put", "é", "à")[0] == 0
+    text = '\ufeffval("é") = "\\u00e0"\n\nput è "grün \\xc3\\xa9"\n\n\n'
+    environment = clean_environment(LC_ALL="C", PYTHONUTF8="0", ETCDCTL_ENDPOINTS=server.endpoint)
+    command = [sys.executable, "-m", "etcdpy.ctl.main", "txn"]
+    done = subprocess.run(command, input=text.encode(), env=environment, capture_output=True, check=False)
+    assert (done.stdout, done.stderr) == (b"SUCCESS\n\nOK\n", b"")
+    assert ctl("get", "è", "--print-value-only")[1] == "grün é\n".encode()
 
 
 def test_bytes_that_are_not_utf8_are_kept(ctl):
