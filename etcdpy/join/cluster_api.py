@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -33,17 +33,16 @@ TEXT_USER_NOT_FOUND = "etcdserver: user name not found"
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """The result of MemberList at one URL: a view and the id of the member there, or an error."""
+    """The result of MemberList at one URL: a view and the id of the member there, or an error.
+
+    `is_answered` means that a server has responded, if only with an error.
+    """
 
     url: str
     view: View | None = None
     member_id: int = 0
     error: EtcdError | OSError | None = None
-
-    @property
-    def is_answered(self) -> bool:
-        """Whether a server has responded, if only with an error."""
-        return not isinstance(self.error, OSError | Unavailable | DeadlineExceeded)
+    is_answered: bool = True
 
 
 class ClusterApi:
@@ -58,12 +57,10 @@ class ClusterApi:
         password = _read_password(config) or (root_password if config.join_user in ("", ROOT) else "")
         if config.join_user and not password:
             raise ConfigError("--join-user needs --join-password-file or ETCD_JOIN_PASSWORD")
-        self._client = AsyncClient(
-            config.join,
-            user=(config.join_user or ROOT) if password else None,
-            password=password or None,
-            tls=_tls(config) if any(url.is_secure for url in config.join) else None,
-        )
+        self._user, self._password = config.join_user or ROOT, password
+        self._tls = _tls(config) if any(url.is_secure for url in config.join) else None
+        self._anonymous = AsyncClient(config.join, tls=self._tls)
+        self._logged_in: dict[str, AsyncClient] = {}
         self._connected: set[str] = set()
         self._changes = 0
 
@@ -88,16 +85,33 @@ class ClusterApi:
         return await asyncio.gather(*map(self._list_at, dict.fromkeys(urls)))
 
     async def _list_at(self, url: Url) -> Listing:
+        listing = await self._list_with(self._client_at(url), url)
+        if listing.is_answered or not self._password or isinstance(listing.error, OSError):
+            return listing
+        # A login needs a quorum, so a member that is cut off responds only to a request without one.
+        anonymous = await self._list_with(self._anonymous, url)
+        return replace(listing, is_answered=anonymous.is_answered) if anonymous.view is None else anonymous
+
+    def _client_at(self, url: str) -> AsyncClient:
+        """Return a client that also logs in at this URL, because those of `--join` may be down."""
+        if not self._password:
+            return self._anonymous.at(url)
+        if url not in self._logged_in:
+            self._logged_in[url] = AsyncClient(url, user=self._user, password=self._password, tls=self._tls)
+        return self._logged_in[url]
+
+    async def _list_with(self, client: AsyncClient, url: Url) -> Listing:
         try:
             if url not in self._connected:
                 await _connect(url)
                 self._connected.add(url)
-            response = await self._client.call(
+            response = await client.call(
                 rpcs.MEMBER_LIST, pb.MemberListRequest(), endpoint=url, timeout=LIST_TIMEOUT_S
             )
         except (EtcdError, OSError) as error:
             self._connected.discard(url)
-            return Listing(url, error=error)
+            is_silent = isinstance(error, OSError | Unavailable | DeadlineExceeded)
+            return Listing(url, error=error, is_answered=not is_silent)
         members = (
             Member(one.ID, tuple(one.peerURLs), one.name, tuple(one.clientURLs), one.isLearner)
             for one in response.members
@@ -120,10 +134,11 @@ class ClusterApi:
                 f"no client URL of the cluster answers: {describe_failures(listings)}"
             )
         self._changes += 1
-        return self._client.at(urls[self._changes % len(urls)]).within(CHANGE_TIMEOUT_S)
+        return self._client_at(urls[self._changes % len(urls)]).within(CHANGE_TIMEOUT_S)
 
     async def close(self) -> None:
-        await self._client.close()
+        for client in (self._anonymous, *self._logged_in.values()):
+            await client.close()
 
 
 def is_denial(error: Exception | None) -> bool:

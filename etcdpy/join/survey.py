@@ -139,11 +139,13 @@ class Survey:
     def _running_at(self, former: Sequence[Member]) -> list[str]:
         """Return the client URLs of our former self at which it may still answer."""
         urls, ids = self._api.usable_urls(former), {one.id for one in former}
+        # If no member accepts our credentials, nothing can be removed, and that is the error to report.
+        is_accepted = any(one.view is not None for one in self.listings)
         return [
             one.url
             for one in self.listings
             if one.member_id in ids
-            or (one.url in urls and one.error is not None and one.is_answered and not is_denial(one.error))
+            or (is_accepted and one.url in urls and one.view is None and one.is_answered)
         ]
 
     async def _find_foreign_urls(self, reports: Mapping[int, FoundingReport]) -> Urls:

@@ -136,7 +136,7 @@ class Members(ForkingCluster):
         return {one.name: one.id for one in listed}
 
     def enable_auth(self, member: ClusterMember) -> None:
-        with Client(self.url(member), tls=self._settings["tls"]) as client:
+        with Client(self.url(member), tls=self._settings.get("tls")) as client:
             client.user_add("root", PASSWORD)
             client.user_grant_role("root", "root")
             client.auth_enable()

@@ -6,6 +6,7 @@ import signal
 
 import pytest
 
+from etcdpy.client import Client
 from tests.join.members import NO_DELAY, PASSWORD, Members, killed_at
 from tests.support.programs import built_kind
 from tests.support.waiting import eventually
@@ -173,3 +174,53 @@ def test_wrong_credentials_end_the_joiner(tmp_path):
             assert cluster.ends_with(second, "refuses the credentials of --join") == 1
         assert "not-the-password" not in second.log_path.read_text()
         assert set(cluster.voters(first)) == {"m1"}
+
+
+@slow
+def test_learner_is_promoted_while_the_member_of_the_flag_is_down(tmp_path):
+    with Members(tmp_path, 4, NO_DELAY, is_secure=True) as cluster:
+        *voters, joiner = cluster.members
+        for member in voters:
+            cluster.run(member, cluster.initial(*voters))
+        cluster.ready(*voters)
+        cluster.enable_auth(voters[0])
+        flags = (cluster.join(voters[0]), *cluster.credentials)
+        cluster.run(joiner, *flags, command=killed_at("created member"))
+        cluster.ends_with(joiner, "created member")
+        cluster.stop_member(voters[0])
+        cluster.run(joiner, *flags)
+        cluster.ready(joiner)
+
+
+@slow
+def test_member_that_answers_but_cannot_check_a_password_is_not_removed(tmp_path):
+    """The peer URL leads to the joiner. At the client URL is a member without a quorum, as after a cut."""
+    with Members(tmp_path, 5, NO_DELAY) as cluster:
+        first, second, third, isolated, partner = cluster.members
+        twin = cluster.extra("twin")
+        voters = cluster.initial(first, second, third)
+        cluster.run(first, voters)
+        cluster.run(second, voters)
+        cluster.run(third, voters, f"--advertise-client-urls={isolated.url}")
+        for member in (isolated, partner):
+            cluster.run(member, cluster.initial(isolated, partner))
+        cluster.ready(first, second, third, isolated, partner)
+        before = cluster.voters(first)
+        for member in (first, isolated):
+            cluster.enable_auth(member)
+        cluster.kill(partner)
+        cluster.kill(third)
+        (tmp_path / "password").write_text(PASSWORD)
+        cluster.run(
+            twin,
+            cluster.join(first, second),
+            f"--join-password-file={tmp_path / 'password'}",
+            "--name=m3",
+            f"--listen-peer-urls={third.peer_url}",
+            f"--initial-advertise-peer-urls={third.peer_url}",
+        )
+        eventually(lambda: "removed the" in cluster.log(twin) or "not replaced" in cluster.log(twin), 60)
+        with Client(first.url, user="root", password=PASSWORD) as client:
+            assert {one.name: one.id for one in client.member_list()} == before
+        cluster.kill(isolated)
+        cluster.ready(twin)
