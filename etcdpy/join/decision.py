@@ -35,6 +35,7 @@ class Applicant:
     peer_urls: tuple[str, ...]
     learners_max: int = 1
     founding: Cluster | None = None
+    client_urls: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +65,7 @@ class Seen:
         confirmed: by member id, the lists of the voters that have just confirmed a read with a quorum.
         dials: those of the last seconds.
         has_listened: whether the peer port has been open long enough for running members to dial it.
-        foreign_urls: the URLs of `--join` that belong to none of the founders that have answered.
+        foreign_urls: the URLs of `--join` that belong to no founder, and to no other member without data.
         occupied_url: a URL of this member, or of the one that it would replace, at which another one answers.
         failure: why URLs of `--join` have given no list of members.
         is_denied: whether the reason is that the cluster refuses our credentials.
@@ -184,7 +185,7 @@ def _find_founding_obstacle(cluster: Cluster, seen: Seen) -> str:
     if seen.foreign_urls:
         return (
             f"--join has {', '.join(seen.foreign_urls)}, which is no client URL of a member in "
-            "--initial-cluster and may belong to a member with data"
+            "--initial-cluster or of one that waits to join, and may belong to a member with data"
         )
     founders = {(cluster.id, member.id) for member in cluster.others}
     if strangers := sorted({(dial.cluster_id, dial.caller) for dial in seen.dials} - founders):

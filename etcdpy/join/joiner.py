@@ -87,7 +87,8 @@ async def _read_settings(config: Config) -> tuple[Applicant, list[tuple[str, ...
         await asyncio.to_thread(check_advertised_urls, peer_urls, urls_by_name, config.name, resolve_url)
         peer_urls = founding.local.peer_urls
     listed: list[tuple[str, ...]] = [urls for name, urls in urls_by_name.items() if name != config.name]
-    return Applicant(config.name, peer_urls, config.max_learners, founding), listed
+    applicant = Applicant(config.name, peer_urls, config.max_learners, founding, config.advertise_client_urls)
+    return applicant, listed
 
 
 class _Steps:

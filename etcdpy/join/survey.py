@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import asyncio
 from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import quote
 
 from etcdpy.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
 from etcdpy.http1.name_lookups import find_addresses
 from etcdpy.join.cluster_api import describe_denial, describe_failures, is_denial, valid_urls
 from etcdpy.join.decision import Seen, View
+from etcdpy.join.waiting_port import EMPTY_URLS
 from etcdpy.peer.calls import try_urls
 from etcdpy.peer.initial_cluster import fetch_members
 
@@ -124,10 +126,11 @@ class Survey:
         return _Answer(report, View(running.cluster_id, members), bool(is_healthy))
 
     async def _fetch_report(self, urls: Urls) -> FoundingReport | None:
+        headers = {EMPTY_URLS: quote(",".join(self._applicant.client_urls), errors="replace")}
         return await try_urls(
             self._http,
             urls,
-            lambda url: self._http.request("GET", url, FOUNDING_PATH, seconds=PEER_TIMEOUT_S),
+            lambda url: self._http.request("GET", url, FOUNDING_PATH, b"", headers, seconds=PEER_TIMEOUT_S),
             FoundingReport.from_response,
         )
 
@@ -149,7 +152,7 @@ class Survey:
         ]
 
     async def _find_foreign_urls(self, reports: Mapping[int, FoundingReport]) -> Urls:
-        """Return the URLs of `--join` whose address and port are not those of a founder."""
+        """Return the URLs of `--join` that belong to no founder, and to no other member without data."""
         cluster = self._applicant.founding
         if cluster is None or any(one.id not in reports for one in cluster.others):
             return tuple(self._api.join_urls)
@@ -162,7 +165,8 @@ class Survey:
             [
                 url
                 for url in self._api.join_urls
-                if served.isdisjoint((host, url.port) for host in await _addresses([url.host]))
+                if url not in self._port.empty_urls()
+                and served.isdisjoint((host, url.port) for host in await _addresses([url.host]))
             ]
         )
 

@@ -11,6 +11,7 @@ import errno
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING
+from urllib.parse import unquote
 
 from etcdpy.cluster.founding import FOUNDING_PATH
 from etcdpy.http1.limits import HttpLimits
@@ -38,6 +39,10 @@ LISTEN_S = 1.0
 DIAL_AGE_S_MAX = 2.0
 # Each other member causes one entry.
 DIALS_MAX = 1024
+# In a request for the report: the client URLs of the sender, which has no data either. Percent-encoded.
+EMPTY_URLS = "x-etcdpy-empty-urls"
+# The sender repeats it in each of its surveys, which silent members prolong.
+EMPTY_AGE_S_MAX = 10.0
 
 
 class WaitingPort:
@@ -52,6 +57,8 @@ class WaitingPort:
             self._handle, self._log_error, HttpLimits(connections_max=peer_connections_max())
         )
         self._dialled_at: dict[Dial, float] = {}
+        self._join_urls: tuple[str, ...] = ()
+        self._empty_at: dict[str, float] = {}
         self._opened_at = self._loop.time()
 
     @asynccontextmanager
@@ -64,6 +71,7 @@ class WaitingPort:
             OSError: an address is in use, or cannot be bound.
         """
         config = replace(config, socket_reuse_port=False)
+        self._join_urls = config.join
         client_urls = (
             *config.listen_client_urls,
             *config.listen_client_http_urls,
@@ -98,12 +106,18 @@ class WaitingPort:
         self._dialled_at = {dial: at for dial, at in self._dialled_at.items() if now - at <= DIAL_AGE_S_MAX}
         return frozenset(self._dialled_at)
 
+    def empty_urls(self) -> set[str]:
+        """Return the URLs of `--join` whose members have said in the last seconds that they have no data."""
+        return {url for url, at in self._empty_at.items() if self._loop.time() - at <= EMPTY_AGE_S_MAX}
+
     async def _handle(self, request: Request) -> Response | None:
         assert request.transport is not None, "a request without a connection"
         if self._tls is not None and not await self._tls.is_address_allowed(request.transport):
             request.abort()
             return None
         if request.path == FOUNDING_PATH:
+            urls = unquote(request.headers.get(EMPTY_URLS, "")).split(",")
+            self._empty_at.update({url: self._loop.time() for url in self._join_urls if url in urls})
             return Response(200, self.report.encode(), JSON)
         if request.path.startswith("/raft/stream/") and len(self._dialled_at) < DIALS_MAX:
             ids = (

@@ -179,3 +179,18 @@ def test_only_founders_create_the_root_user(cluster):
         cluster.ready(joiner)
         with cluster.connect(joiner) as client:
             assert client.user_list() == []
+
+
+@slow
+def test_first_start_with_a_further_member_in_the_flag(cluster):
+    """As in a compose file that has grown. Only the further member can say that it has no data."""
+    founders = list(cluster.members)
+    further = cluster.extra("m4")
+    flags = (cluster.join(*cluster.members), cluster.initial(*founders))
+    for member in founders:
+        cluster.run(member, *flags)
+    for member in founders:
+        cluster.wait_for(member, "may belong to a member with data")
+    cluster.run(further, *flags)
+    cluster.ready(*cluster.members)
+    assert len(cluster.voters(further)) == 4
