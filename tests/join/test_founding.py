@@ -194,3 +194,16 @@ def test_first_start_with_a_further_member_in_the_flag(cluster):
     cluster.run(further, *flags)
     cluster.ready(*cluster.members)
     assert len(cluster.voters(further)) == 4
+
+
+@slow
+def test_founder_without_pre_vote_waits_for_slow_ones(cluster):
+    """A campaign would raise its term, and the others would take it for a survivor."""
+    first, *late = cluster.members
+    flags = ["--pre-vote=false"]
+    cluster.run(first, cluster.initial(*cluster.members), command=killed_at("created member"))
+    cluster.ends_with(first, "created member")
+    start(cluster, first, flags=flags)
+    cluster.wait_for(first, "now serving peer")
+    start(cluster, *late)
+    cluster.ready(*cluster.members)

@@ -230,11 +230,13 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         log.warn("made a new cluster of this member alone", **{"local-member-id": f"{identity.member_id:x}"})
         wal_log.close()
         snapshot, wal_log, recovered = open_newest(snapshot_files, open_log_at)
+    # A founder that campaigned alone would raise its term, and other founders would take that for a history.
+    is_unused = recovered.hard_state is not None and recovered.hard_state.term == BOOTSTRAP_TERM
     raft_config = RaftConfig(
         id=identity.member_id,
         election_ticks=config.election_ticks,
         randrange=platform.randrange,
-        pre_vote=config.pre_vote,
+        pre_vote=config.pre_vote or (bool(config.join) and is_unused),
         message_bytes_max=limits.message_bytes_max,
         inflight_messages_max=limits.inflight_messages_max,
         committed_bytes_max=limits.message_bytes_max,
