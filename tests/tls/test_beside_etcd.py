@@ -2,11 +2,12 @@
 
 import socket
 import subprocess
+import sys
 
 import pytest
 
 from etcdpy.client import Client, DeadlineExceeded, Tls, Unavailable
-from tests.support.programs import clean_environment, ctl_command, reference_program
+from tests.support.programs import clean_environment, reference_program
 from tests.support.proxies import GrpcProxy
 from tests.support.server import Server
 from tests.tls import table
@@ -17,6 +18,7 @@ pytestmark = [pytest.mark.external, pytest.mark.cluster]
 
 PLAIN, NAMELESS = "cfssl: ECDSA", "cert-manager: no subject"
 SAMPLE = ("cert-manager: P-521", "cfssl: the subject of its CA")
+ETCDPYCTL = (sys.executable, "-m", "etcdpy.ctl.main")
 HTTP2_START = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"
 # What grpcio accepts from a server, although etcd's client does not.
 ACCEPTED_BY_GRPCIO = {
@@ -128,7 +130,7 @@ def check_clients(etcd, candidate, directory, name):
     flags = [f"--cacert={ca}", f"--cert={cert}", f"--key={key}"]
     assert succeeds([reference_program("etcdctl")], url, *flags, seconds=seconds) == is_accepted
     seconds = 30 if name in ACCEPTED_BY_GRPCIO else seconds
-    found = [succeeds(ctl_command(), url, *flags, seconds=seconds)]
+    found = [succeeds(ETCDPYCTL, url, *flags, seconds=seconds)]
     behind = [f"--cacert={ca}", f"--cert={nameless[0]}", f"--key={nameless[1]}"]
     with GrpcProxy(candidate, directory / "proxy", [url], behind) as proxy:
         for endpoint, tls in ((url, Tls(ca=ca, cert=cert, key=key)), (proxy.endpoint, None)):
@@ -161,5 +163,5 @@ def test_etcdpyctl_skips_verification_and_finds_the_authorities_of_the_system(et
     present(etcd, case)
     cert, key, ca = case.write(tmp_path)
     own = [f"--cert={cert}", f"--key={key}"]
-    assert succeeds(ctl_command(), etcd.endpoint, *own, "--insecure-skip-tls-verify", seconds=30)
-    assert succeeds(ctl_command(), f"https://{etcd.endpoint}", *own, seconds=30, SSL_CERT_FILE=str(ca))
+    assert succeeds(ETCDPYCTL, etcd.endpoint, *own, "--insecure-skip-tls-verify", seconds=30)
+    assert succeeds(ETCDPYCTL, f"https://{etcd.endpoint}", *own, seconds=30, SSL_CERT_FILE=str(ca))
