@@ -40,7 +40,9 @@ def axe(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return install_package("axe-core@4", tmp_path_factory.mktemp("axe")) / "axe-core" / "axe.min.js"
 
 
-@pytest.mark.parametrize(("theme", "width"), [("light", 1280), ("dark", 400)])
+@pytest.mark.parametrize(
+    ("theme", "width"), [pytest.param("light", 1280, marks=pytest.mark.slow), ("dark", 400)]
+)
 def test_views_have_no_known_fault(
     new_page: Callable[..., Page], etcd: Etcd, etcd_client: Client, axe: Path, theme: str, width: int
 ) -> None:

@@ -21,9 +21,12 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).resolve().parents[2]
 SLIM, FULL = "python:3.11-slim", "python:3.11"
 DEBIAN_PACKAGES = "ca-certificates,python-is-python3,python3-pip,python3-venv"
-ADD_COMPILER = f"""\
+# The compiler does not optimize, which would take three times as long. Other tests run optimized code.
+ADD_COMPILER = rf"""
 FROM {SLIM}
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev python3-dev
+RUN printf '#!/bin/sh\nexec gcc "$@" -O0\n' >/usr/local/bin/quick-cc && chmod +x /usr/local/bin/quick-cc
+ENV CC=quick-cc
 """
 # Containers reach package indexes as this machine does.
 SETTINGS = ("etc/ssl/certs/ca-certificates.crt", "etc/pip.conf")
