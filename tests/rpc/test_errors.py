@@ -26,9 +26,10 @@ def leaf_classes(base: type[Exception]) -> set[type[Exception]]:
 
 
 def test_every_server_and_membership_error_has_a_row() -> None:
-    # The text of NotSupported is not fixed, because it names what is not supported.
+    # These have no fixed text: they name what is not supported, or how many keys fit.
     expected = leaf_classes(errors.ServerError) | leaf_classes(MembershipError) | {errors.Timeout}
-    assert expected - set(TABLE) == {errors.NotSupported}
+    assert expected - set(TABLE) == {errors.NotSupported, errors.NoRoomToDelete}
+    assert to_rpc_error(errors.NoRoomToDelete(100)).code == Code.RESOURCE_EXHAUSTED
 
 
 def test_other_errors_are_unknown_with_their_own_text() -> None:

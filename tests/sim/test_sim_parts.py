@@ -33,6 +33,12 @@ NOT_SIMULATED = frozenset(
         "entries",
         "sync",
         "defragment",
+        # Only a defragmentation calls these.
+        "fail",
+        "switch_to",
+        # No simulated flush finds the volume full.
+        "retry_flush",
+        "stop_waiting",
     }
 )
 
