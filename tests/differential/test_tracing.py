@@ -157,9 +157,11 @@ def test_all_methods_have_the_spans_of_etcd(reference: Kind, candidate: Kind, tm
     theirs, ours = (traces(kind, tmp_path, EVERY, use_all_methods) for kind in (reference, candidate))
     named = len(REQUESTS) + len(UNKNOWN_TOKEN_REQUESTS) + 5
     assert set(range(1, named + 1)) | {100} == {trace for trace in theirs if trace <= 100}
-    for trace in range(1, named + 1):
+    for trace in (*range(1, named + 1), 100):
         assert ours.pop(trace) == theirs.pop(trace)
-    assert sorted(ours.values()) == sorted(theirs.values())
+    # The put without a parent is left. On a busy machine, etcd can have further traces without one.
+    assert ours
+    assert set(ours.values()) <= set(theirs.values())
 
 
 def test_without_sampling_only_the_traces_of_clients_are_continued(

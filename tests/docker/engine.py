@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.support.groups import sized
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -21,13 +22,12 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).resolve().parents[2]
 SLIM, FULL = "python:3.11-slim", "python:3.11"
 DEBIAN_PACKAGES = "ca-certificates,python-is-python3,python3-pip,python3-venv"
-# The compiler does not optimize, which would take three times as long. Other tests run optimized code.
-ADD_COMPILER = rf"""
+ADD_COMPILER = f"""\
 FROM {SLIM}
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev python3-dev
-RUN printf '#!/bin/sh\nexec gcc "$@" -O0\n' >/usr/local/bin/quick-cc && chmod +x /usr/local/bin/quick-cc
-ENV CC=quick-cc
 """
+# Compiling takes minutes, so only `-m slow` does it.
+NO_COMPILER = f"FROM {SLIM}\nENV ETCDPY_PURE=1\n"
 # Containers reach package indexes as this machine does.
 SETTINGS = ("etc/ssl/certs/ca-certificates.crt", "etc/pip.conf")
 PROGRAMS = ("debootstrap", "docker", "dockerd", "iptables")
@@ -89,7 +89,7 @@ def make_base_images(root: Path) -> None:
     with subprocess.Popen(["tar", "-C", str(root), "-c", "."], stdout=subprocess.PIPE) as archive:
         subprocess.run(["docker", "import", *variables, "-", SLIM], stdin=archive.stdout, check=True)
     shutil.rmtree(root)
-    docker("build", "--tag", FULL, "-", text=ADD_COMPILER)
+    docker("build", "--tag", FULL, "-", text=ADD_COMPILER if sized(False, True) else NO_COMPILER)
 
 
 def docker(*arguments: str | Path, text: str | None = None) -> str:

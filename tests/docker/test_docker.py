@@ -45,6 +45,7 @@ def shell(command: str) -> str:
     return done.stdout
 
 
+@pytest.mark.sized
 def test_readme_command_runs_a_member() -> None:
     with subprocess.Popen(RUN.split(), stdout=subprocess.DEVNULL) as command, Client() as client:
         client.put("a", "b")
