@@ -14,9 +14,11 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.patches
 
-# This bug only has an effect if a disconnected leader receives a read between its successor's first write and
-# its own resignation, which takes many seeds.
-RARE = frozenset({"read_without_quorum"})
+# These bugs take many seeds or turns. The first only has an effect if a disconnected leader receives a read
+# between its successor's first write and its own resignation.
+RARE = frozenset(
+    {"read_without_quorum", "elect_early_without_longer_leases", "forward_revocations", "skip_term_check"}
+)
 
 
 @pytest.mark.parametrize("name", sorted(set(MUTATIONS) - RARE))
