@@ -54,7 +54,9 @@ def test_etcd_member_is_downgraded_and_upgraded_again(tmp_path: Path, leader: in
             assert downgrade(ours, "enable", "3.6") == "Downgrade enable success, cluster version 3.7"
             for member in (ours, theirs):
                 for command in ("enable", "validate"):
-                    assert downgrade(member, command, "3.6") == IN_PROGRESS
+                    answer = downgrade(member, command, "3.6")
+                    # The leader lowers the cluster version within seconds. Then the target is refused.
+                    assert answer == IN_PROGRESS or (answer == BAD_TARGET and "3.6.0" in cluster.versions())
             wait_for_version(cluster, "3.6")
             eventually(
                 lambda: {cluster.status(member).storageVersion for member in cluster.members} == {"3.6.0"}
