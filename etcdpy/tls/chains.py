@@ -49,6 +49,12 @@ _STRINGS = {
     }.items()
 }
 
+_URI = re.compile(
+    r"(?P<scheme>[A-Za-z][A-Za-z0-9+.-]*:)?(//(?P<authority>[^/?#]*))?(?P<path>[^?#]*)"
+    r"(\?[^#]*)?(#(?P<fragment>.*))?"
+)
+_URI_HOST = re.compile(r"(\[[^] ]*\]|[^ \\^`{|}:]*)(:[0-9]*)?")
+
 # A certificate, its issuer, and so on. The last one is trusted.
 CertificatePath = tuple[der.Certificate, ...]
 
@@ -198,6 +204,8 @@ def _check_format(certificate: der.Certificate) -> None:
     names = [(kind, name) for kind, name in certificate.alternative_names if kind in KINDS]
     if not all(len(name) in (4, 16) if kind == der.IP_ADDRESS else name.isascii() for kind, name in names):
         raise ValueError("an alternative name is invalid")
+    if not all(_is_uri(name.decode()) for kind, name in names if kind == der.URI):
+        raise ValueError("an alternative name is not a valid URI")
     known = set(_MAY_BE_CRITICAL)
     if names:
         known.add(der.ALTERNATIVE_NAME_OID)
@@ -205,6 +213,23 @@ def _check_format(certificate: der.Certificate) -> None:
         known.add(NAME_CONSTRAINTS_OID)
     if any(one.is_critical and one.oid not in known for one in extensions):
         raise ValueError("it has a critical extension that is not supported")
+
+
+def _is_uri(text: str) -> bool:
+    """Return False for control characters, and for a scheme, escape, host or port that Go does not parse."""
+    parts = _URI.fullmatch(text)
+    if parts is None or re.search(r"[\0-\x1f\x7f]", text):
+        return False
+    authority, path = parts["authority"], parts["path"]
+    if authority is None and not path.startswith("/"):
+        if parts["scheme"]:
+            path = ""  # opaque, as in urn:x
+        elif ":" in path.partition("/")[0]:
+            return False
+    if re.search("%(?![0-9A-Fa-f]{2})", f"{authority or ''} {path} {parts['fragment'] or ''}"):
+        return False
+    host = (authority or "").rpartition("@")[2]
+    return not host or (_URI_HOST.fullmatch(host) is not None and all(host.split(".")))
 
 
 def _check_policies(path: CertificatePath) -> None:

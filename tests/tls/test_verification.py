@@ -4,6 +4,7 @@ import ssl
 from dataclasses import replace
 
 import pytest
+from cryptography import x509
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -256,3 +257,17 @@ def test_a_changed_chain_is_refused(data):
     verifier = Verifier(Setup(is_server=True), read_authorities(case.ca), None, print)
     with pytest.raises(BadCertificate):
         verifier.verify(tuple(map(bytes, chain)))
+
+
+@pytest.mark.parametrize(
+    ("uri", "verdict"),
+    [
+        *[(uri, ACCEPTED) for uri in ("spiffe://a.test/b%20c", "urn:a:%", "https://u@[::1]:1/?%", "etcd")],
+        *[(uri, REFUSED) for uri in (":a", "a://b c/", "a://b..c", "a://b.", "a://b:c", "a:/%zz", "a:\t")],
+    ],
+)
+def test_a_malformed_uri_is_refused(uri, verdict):
+    """OpenSSL refuses this usage, so only our own rules decide."""
+    names = (x509.UniformResourceIdentifier(uri), table.LOOPBACK)
+    case = table.case(uses=(table.Use.ANY_EXTENDED_KEY_USAGE,), names=names)
+    assert outcome(verifying(case.ca, is_server=True), presenting(case, is_server=False))[0] == verdict
