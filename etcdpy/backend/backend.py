@@ -146,7 +146,7 @@ class Backend(Layers):
             )
 
     def close(self) -> None:
-        """Flush and close the file. After a failure, and while a flush waits for room, it is not flushed.
+        """Write the pending changes and close the file. They are not written after a failure or a full disk.
 
         Raises:
             BackendError: the flush has failed. The file is closed all the same.
@@ -240,7 +240,7 @@ class Backend(Layers):
             self._submit_frozen(done)
 
     def flush_unless_full(self, done: Done) -> None:
-        """Like `flush`, but call `done` with `lack_of_room` instead of waiting for room."""
+        """Like `flush`, but if the disk is full, call `done` with that error instead of waiting."""
         if self._postponed is not None and self.failure is None:
             done(self.lack_of_room)
             return
@@ -268,13 +268,13 @@ class Backend(Layers):
         self.flush_unless_full(flushed)
 
     def retry_flush(self) -> None:
-        """Write the batch that waits for room, unless it is being written already."""
+        """Repeat the flush that has found the disk full. Does nothing while an attempt is running."""
         done, self._postponed = self._postponed, None
         if done is not None:
             self._submit_frozen(done)
 
     def stop_waiting(self) -> None:
-        """Fail with the error of the flush that waits for room, unless it is being written again."""
+        """Give up the flush that has found the disk full, and fail. Does nothing during an attempt."""
         if self._postponed is not None and self._flush_job is not None:
             self.fail(self._flush_job.error or BackendError("the database cannot be written"))
 

@@ -311,7 +311,7 @@ def _member(
 
 
 def _responding_members(visits: list[_Visit], hashes: dict[_Visit, Hash | str]) -> list[Member]:
-    """Return the members at the given endpoints, for want of the cluster's list."""
+    """Return the members that have responded. Used if none has provided the list of all members."""
     by_id = {visit.contact.member_id: visit for visit in visits if visit.contact.member_id}
     return [
         Member(

@@ -45,7 +45,7 @@ def check_alarms(seen: Observations) -> Iterator[Finding]:
 
 
 def check_hashes(seen: Observations) -> Iterator[Finding]:
-    """Report hashes that differ. They were asked for, so it is also a finding that one is missing."""
+    """With `--hash`, report the members whose hash differs or could not be read."""
     groups: defaultdict[tuple[int, int], defaultdict[int, list[Member]]]
     groups = defaultdict(lambda: defaultdict(list))
     problems = []
