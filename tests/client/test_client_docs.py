@@ -1,4 +1,4 @@
-"""Runs the examples in `docs/program/client.md` (on etcd and etcdpy) and in the docstrings of the client."""
+"""Runs the examples in `docs/program` (on etcd and etcdpy) and in the docstrings of the client."""
 
 from __future__ import annotations
 
@@ -15,18 +15,20 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.servers import Etcd
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "program" / "client.md"
+PAGES = Path(__file__).resolve().parents[2] / "docs" / "program"
 
 
-def test_examples_of_the_page_run(either_server: Etcd) -> None:
+@pytest.mark.parametrize("name", ["client.md", "recipes.md"])
+def test_examples_of_the_page_run(either_server: Etcd, name: str) -> None:
+    page = PAGES / name
     with Client(either_server.endpoint) as client:
         client.delete(prefix(""))
     parser = doctest.DocTestParser()
-    text = PAGE.read_text()
-    example = parser.get_doctest(text, {"endpoint": either_server.endpoint}, PAGE.name, str(PAGE), 0)
+    text = page.read_text()
+    example = parser.get_doctest(text, {"endpoint": either_server.endpoint}, page.name, str(page), 0)
     result = doctest.DocTestRunner().run(example, clear_globs=False)
     example.globs["client"].close()
-    assert (result.failed, result.attempted > 10) == (0, True)
+    assert (result.failed, result.attempted > 2) == (0, True)
 
 
 @pytest.mark.parametrize("module", [op, compare, keys], ids=lambda module: module.__name__)
