@@ -4,7 +4,7 @@ WORKDIR /src
 COPY pyproject.toml setup.py README.md LICENSE ./
 COPY etcdpy ./etcdpy
 RUN python -m venv /opt/etcdpy \
-    && ETCDPY_PURE=${ETCDPY_PURE:-0} /opt/etcdpy/bin/pip install --no-cache-dir '.[tracing]' \
+    && ETCDPY_PURE=${ETCDPY_PURE:-0} /opt/etcdpy/bin/pip install --no-cache-dir '.[backup,tracing]' \
     && /opt/etcdpy/bin/pip uninstall --yes setuptools pip
 
 FROM python:3.11-slim

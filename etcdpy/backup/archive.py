@@ -1,0 +1,378 @@
+"""Writes and reads the files of an archive, with all checks that need only one file."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import struct
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.backup import names
+from etcdpy.backup.documents import decode_document, encode_document
+from etcdpy.backup.encryption import Identities, Recipients
+from etcdpy.backup.errors import DamagedError, MissingError, StoreError
+from etcdpy.backup.format import Anchor, BaseManifest, Gap, Mark, SegmentHeader, StoredFile, Timeline
+from etcdpy.backup.packing import Packer, pack, unpack
+from etcdpy.raft.messages import Entry, EntryType
+
+if TYPE_CHECKING:
+    import re
+    from collections.abc import Callable, Iterable, Iterator, Sequence
+
+    from etcdpy.backup.store import Store
+
+READ_BYTES: Final = 4 << 20
+HEADER_BYTES: Final = 32 << 10  # the first read; it holds 700 marks
+DOCUMENT_BYTES_MAX: Final = 16 << 20
+_ENTRY: Final = struct.Struct("<QBI")  # term, type and length of the data, which follows
+_TYPES: Final = tuple(EntryType)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BaseState:
+    """What a member knows about a base before it is stored. `BaseManifest` explains the fields."""
+
+    index: int
+    term: int
+    revision: int
+    time_ns: int
+    release: str
+    lease_ttl_min_s: int
+    anchor: Anchor | None = None
+    gap: Gap | None = None
+
+
+class Archive:
+    """The files at one URL. Writing uses `recipients`; only entries and bases need `identities` to be read.
+
+    All methods block and raise StoreError. Those that read also raise DamagedError and NewerFormatError, and
+    those that decrypt raise WrongKeyError. An archive keeps no state, so threads may share it.
+    """
+
+    def __init__(
+        self, store: Store, *, recipients: Recipients | None = None, identities: Identities | None = None
+    ) -> None:
+        self.store = store
+        self.recipients = recipients or Recipients()
+        self.identities = identities or Identities()
+
+    # ---- timelines
+
+    def timeline_ids(self) -> list[str]:
+        return sorted(filter(names.TIMELINE_ID.fullmatch, self.store.folders()))
+
+    def create_timeline(self, timeline: Timeline) -> None:
+        """Write a timeline. This may be repeated after an error."""
+        assert names.TIMELINE_ID.fullmatch(timeline.id), timeline.id
+        self.store.create(names.timeline_name(timeline.id), encode_document(timeline))
+
+    def read_timeline(self, timeline_id: str) -> Timeline:
+        name = names.timeline_name(timeline_id)
+        timeline = decode_document(Timeline, name, self.store.read(name, 0, DOCUMENT_BYTES_MAX))
+        _check_name(name, names.timeline_name(timeline.id))
+        return timeline
+
+    # ---- segments
+
+    def segment_indexes(self, timeline_id: str, after: int = 0) -> Iterator[int]:
+        """Yield the first indexes of the segments that begin behind `after`, in any order."""
+        return self._indexes(names.log_folder(timeline_id), names.SEGMENT, f"{after:020}" if after else "")
+
+    def write_segment(
+        self,
+        timeline_id: str,
+        entries: Sequence[Entry],
+        *,
+        revision_before: int,
+        marks: Sequence[Mark],
+        previous: SegmentHeader | None,
+        release: str,
+        lease_ttl_min_s: int,
+        anchor: Anchor | None = None,
+    ) -> SegmentHeader:
+        """Archive consecutive entries. Return the header that the store now has under their first index.
+
+        If another member was first, that is its header, and it may end at another index.
+
+        Args:
+            marks: the last is that of the last entry. Their times are raised so that they never decrease.
+            previous: the segment that ends before the entries; None at the beginning and behind a gap.
+            anchor: used if no entry has data; by default that of `previous`.
+        """
+        first, last = entries[0], entries[-1]
+        assert last.index - first.index + 1 == len(entries), (first.index, last.index, len(entries))
+        assert first.index <= marks[0].index <= marks[-1].index == last.index, (
+            marks,
+            first.index,
+            last.index,
+        )
+        assert previous is None or previous.last_index + 1 == first.index, (previous, first.index)
+        with_data = next((entry for entry in reversed(entries) if entry.data), None)
+        head = _ENTRY.pack
+        content = b"".join([head(entry.term, entry.type, len(entry.data)) + entry.data for entry in entries])
+        body = pack(content, self.recipients)
+        header = SegmentHeader(
+            timeline=timeline_id,
+            first_index=first.index,
+            last_index=last.index,
+            last_term=last.term,
+            revision_before=revision_before,
+            revision_after=marks[-1].revision,
+            marks=tuple(_never_decreasing(marks, previous.marks[-1].time_ns if previous else 0)),
+            anchor=Anchor.of(with_data) if with_data else anchor or (previous.anchor if previous else None),
+            release=release,
+            lease_ttl_min_s=lease_ttl_min_s,
+            recipients=self.recipients.names,
+            entries_bytes=len(content),
+            size=len(body),
+            digest=hashlib.sha256(body).hexdigest(),
+            previous_digest=previous.digest if previous else "",
+        )
+        if self.store.create(header.name, encode_document(header) + body):
+            return header
+        existing = self.find_header(timeline_id, first.index)
+        if existing is None:  # S3 also reports a conflict with a write that then fails
+            raise StoreError(f"cannot write {header.name} to {self.store.url}: another member is writing it")
+        return existing
+
+    def find_header(self, timeline_id: str, first_index: int) -> SegmentHeader | None:
+        """Return the header of a segment, or None. This follows a log more cheaply than listing it."""
+        try:
+            return self.read_header(timeline_id, first_index)
+        except MissingError:
+            return None
+
+    def read_header(self, timeline_id: str, first_index: int) -> SegmentHeader:
+        name = names.segment_name(timeline_id, first_index)
+        data = self.store.read(name, 0, HEADER_BYTES)
+        if len(data) == HEADER_BYTES and b"\n" not in data:
+            data = self.store.read(name, 0, DOCUMENT_BYTES_MAX)
+        return _split_segment(name, data)[0]
+
+    def check_segment(self, timeline_id: str, first_index: int) -> tuple[SegmentHeader, bytes]:
+        """Return the header and the stored body of a segment after checking them. This needs no key."""
+        name = names.segment_name(timeline_id, first_index)
+        header, body = _split_segment(name, self.store.read(name))
+        _check_stored(name, len(body), hashlib.sha256(body).hexdigest(), header)
+        return header, body
+
+    def read_segment(self, timeline_id: str, first_index: int) -> tuple[SegmentHeader, list[Entry]]:
+        header, body = self.check_segment(timeline_id, first_index)
+        pieces: list[bytes] = []
+        try:
+            unpack([body], self._keys(header.name, header.recipients), header.entries_bytes, pieces.append)
+            return header, _decode_entries(b"".join(pieces), header)
+        except (ValueError, IndexError, struct.error) as error:
+            raise DamagedError(header.name, f"cannot be unpacked: {error}") from error
+
+    # ---- bases
+
+    def base_indexes(self, timeline_id: str) -> list[int]:
+        """Return the indexes of the bases that have a manifest, in ascending order."""
+        return sorted(self._indexes(names.base_folder(timeline_id), names.MANIFEST))
+
+    def begin_base(self, timeline: Timeline, state: BaseState, upload_id: str = "") -> BaseWriter:
+        """Begin to store a snapshot that arrives in pieces. `upload_id` is random by default."""
+        return BaseWriter(self, timeline, state, upload_id or os.urandom(8).hex())
+
+    def write_base(
+        self, timeline: Timeline, state: BaseState, snapshot: Iterable[bytes], v2_data: bytes = b""
+    ) -> BaseManifest:
+        """Store a snapshot; see `BaseWriter.finish`."""
+        writer = self.begin_base(timeline, state)
+        try:
+            for piece in snapshot:
+                writer.write(piece)
+            return writer.finish(v2_data)
+        finally:
+            writer.close()
+
+    def read_manifest(self, timeline_id: str, index: int) -> BaseManifest:
+        name = names.manifest_name(timeline_id, index)
+        manifest = decode_document(BaseManifest, name, self.store.read(name, 0, DOCUMENT_BYTES_MAX))
+        _check_name(name, manifest.name)
+        for file in manifest.files:
+            found = names.BASE_FILE.fullmatch(file.name)
+            if found is None or int(found[1]) != index:
+                raise DamagedError(name, f"is invalid: {file.name!r} is no file of this base")
+        return manifest
+
+    def check_base(self, manifest: BaseManifest) -> None:
+        """Read the files of a base and compare them with their digests. This needs no key."""
+        for file in manifest.files:
+            for _ in self._checked_pieces(manifest.name_of(file), file):
+                pass
+
+    def read_base(self, manifest: BaseManifest, write: Callable[[bytes], object]) -> None:
+        """Pass the snapshot to `write` in pieces. They may be used only after this has returned."""
+        self._read_file(manifest, manifest.snapshot, write)
+
+    def read_v2(self, manifest: BaseManifest) -> bytes:
+        """Return the v2 store of a base; empty if it has none."""
+        pieces: list[bytes] = []
+        if manifest.v2 is not None:
+            self._read_file(manifest, manifest.v2, pieces.append)
+        return b"".join(pieces)
+
+    def _read_file(self, manifest: BaseManifest, file: StoredFile, write: Callable[[bytes], object]) -> None:
+        name = manifest.name_of(file)
+        pieces = self._checked_pieces(name, file)
+        problem = None
+        try:
+            unpack(pieces, self._keys(name, manifest.recipients), file.content_bytes, write)
+        except ValueError as error:
+            problem = error
+        for _ in pieces:  # size and digest name a damage better than the decoders do
+            pass
+        if problem is not None:
+            raise DamagedError(name, f"cannot be unpacked: {problem}") from problem
+
+    def _checked_pieces(self, name: str, file: StoredFile) -> Iterator[bytes]:
+        digest, size = hashlib.sha256(), 0
+        while size <= file.size:
+            piece = self.store.read(name, size, READ_BYTES)
+            digest.update(piece)
+            size += len(piece)
+            yield piece
+            if len(piece) < READ_BYTES:
+                break
+        _check_stored(name, size, digest.hexdigest(), file)
+
+    def _keys(self, name: str, recipients: tuple[str, ...]) -> Identities | None:
+        if not recipients:
+            return None
+        self.identities.check(name, recipients)
+        return self.identities
+
+    def _indexes(self, folder: str, pattern: re.Pattern[str], after: str = "") -> Iterator[int]:
+        matches = filter(None, map(pattern.fullmatch, self.store.files(folder, after)))
+        return (index for found in matches if (index := int(found[1])) < 1 << 64)
+
+
+class BaseWriter:
+    """Stores one base. One thread at a time may call it, and the last call is `close`, also after errors."""
+
+    def __init__(self, archive: Archive, timeline: Timeline, state: BaseState, upload_id: str) -> None:
+        self._archive = archive
+        self._timeline = timeline
+        self._state = state
+        self._name = f"{state.index:020}-{upload_id}"
+        assert names.BASE_FILE.fullmatch(self._name), self._name
+        self._files = [_FileWriter(archive, timeline.id, self._name)]
+        self._may_be_listed = False
+
+    def write(self, data: bytes | memoryview) -> None:
+        """Add the next piece of the snapshot."""
+        self._files[0].write(data)
+
+    def finish(self, v2_data: bytes = b"") -> BaseManifest:
+        """Read the upload back, and then create its manifest. Return the manifest that the store now has.
+
+        If another member has stored a base of this index first, that is its manifest.
+        """
+        archive, state = self._archive, self._state
+        snapshot, v2 = self._files[0].finish(), None
+        if v2_data:
+            self._files.append(_FileWriter(archive, self._timeline.id, f"{self._name}.v2"))
+            self._files[1].write(v2_data)
+            v2 = self._files[1].finish()
+        manifest = BaseManifest(
+            timeline=self._timeline.id,
+            cluster_id=self._timeline.cluster_id,
+            index=state.index,
+            term=state.term,
+            revision=state.revision,
+            time_ns=state.time_ns,
+            release=state.release,
+            lease_ttl_min_s=state.lease_ttl_min_s,
+            anchor=state.anchor,
+            gap=state.gap,
+            recipients=archive.recipients.names,
+            snapshot=snapshot,
+            v2=v2,
+        )
+        archive.check_base(manifest)
+        self._may_be_listed = True  # a request that fails may still arrive
+        if archive.store.create(manifest.name, encode_document(manifest)):
+            return manifest
+        existing = archive.read_manifest(manifest.timeline, manifest.index)
+        self._may_be_listed = existing.snapshot.name == snapshot.name
+        return existing
+
+    def close(self) -> None:
+        """Remove the upload unless a manifest may name it. Never raises, and may be called again."""
+        while self._files and not self._may_be_listed:
+            self._files.pop().abort()
+
+
+class _FileWriter:
+    """Packs, uploads and digests one file of a base."""
+
+    def __init__(self, archive: Archive, timeline_id: str, name: str) -> None:
+        self._name = name
+        self._upload = archive.store.upload(f"{names.base_folder(timeline_id)}/{name}")
+        self._digest = hashlib.sha256()
+        self._size = self._content_bytes = 0
+        self._packer = Packer(archive.recipients, self._store)
+
+    def write(self, data: bytes | memoryview) -> None:
+        self._content_bytes += len(data)
+        self._packer.write(data)
+
+    def finish(self) -> StoredFile:
+        self._packer.finish()
+        self._upload.finish()
+        return StoredFile(self._name, self._size, self._digest.hexdigest(), self._content_bytes)
+
+    def abort(self) -> None:
+        self._packer.close()
+        self._upload.abort()
+
+    def _store(self, data: bytes) -> None:
+        self._digest.update(data)
+        self._size += len(data)
+        self._upload.write(data)
+
+
+def _never_decreasing(marks: Iterable[Mark], time_ns: int) -> Iterator[Mark]:
+    """Clocks are set back, and those of two members differ. The search for a time needs an order."""
+    for mark in marks:
+        time_ns = max(time_ns, mark.time_ns)
+        yield Mark(mark.index, mark.revision, time_ns, bool(mark.is_approximate))
+
+
+def _split_segment(name: str, data: bytes) -> tuple[SegmentHeader, bytes]:
+    line, _, body = data.partition(b"\n")
+    header = decode_document(SegmentHeader, name, line)
+    _check_name(name, header.name)
+    if not header.marks or not header.first_index <= header.marks[-1].index == header.last_index:
+        raise DamagedError(name, "is invalid: its marks do not fit its indexes")
+    return header, body
+
+
+def _decode_entries(content: bytes, header: SegmentHeader) -> list[Entry]:
+    entries = []
+    end, head, head_bytes = 0, _ENTRY.unpack_from, _ENTRY.size
+    for index in range(header.first_index, header.last_index + 1):
+        term, kind, length = head(content, end)
+        start = end + head_bytes
+        end = start + length
+        entries.append(Entry(term, index, _TYPES[kind], content[start:end]))
+    if end != len(content):
+        raise ValueError("its entries do not fit its header")
+    return entries
+
+
+def _check_name(name: str, own_name: str) -> None:
+    if name != own_name:
+        raise DamagedError(name, f"is in the wrong place: it was written as {own_name}")
+
+
+def _check_stored(name: str, size: int, digest: str, expected: SegmentHeader | StoredFile) -> None:
+    if size < expected.size:
+        raise DamagedError(name, f"is truncated: {expected.size - size} bytes are missing")
+    if size > expected.size:
+        raise DamagedError(name, "is damaged: it is longer than it was written")
+    if digest != expected.digest:
+        raise DamagedError(name, "is damaged: its digest is wrong")

@@ -1,0 +1,370 @@
+"""What an archive can restore, derived from its files, and the choice of the files for a moment.
+
+A week has 120,000 segments, so headers are found by bisection. A segment that is missing between two bases
+is therefore noticed only when the log is read through: by a restore, or by `TimelineCatalog.check_headers`.
+"""
+
+from __future__ import annotations
+
+import functools
+from array import array
+from bisect import bisect_left, bisect_right
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.backup import names
+from etcdpy.backup.errors import BackupError, DamagedError, MissingError, NewerFormatError, NotRestorableError
+from etcdpy.backup.format import Mark, Timeline
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from etcdpy.backup.archive import Archive
+    from etcdpy.backup.format import BaseManifest, SegmentHeader
+    from etcdpy.raft.messages import Entry
+
+# Segments overlap if one member continues the log while another begins behind a gap. The search for an index
+# looks at so many segments before it.
+OVERLAPS_MAX: Final = 8
+CACHED_HEADERS_MAX: Final = 64
+# `spans` reads all headers up to these numbers of segments, which takes a few seconds.
+CHECKED_REMOTE_MAX: Final = 200
+CHECKED_LOCAL_MAX: Final = 10_000
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """All moments from `first` to `last` can be restored. `end_reason` says why later ones cannot."""
+
+    first: Mark
+    last: Mark
+    end_reason: str = ""
+
+    def __str__(self) -> str:
+        return (
+            f"revisions {self.first.revision} to {self.last.revision} "
+            f"({time_text(self.first.time_ns)} to {time_text(self.last.time_ns)})"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Choice:
+    """A moment: the base, and the entries behind it up to `last_index` (`TimelineCatalog.entries`).
+
+    Attributes:
+        mark: the moment, if a time or the newest state was asked for; its index is `last_index`. For a
+            revision it is None: only the replay finds the index, and the last segment may go beyond it.
+        is_after_end: the time is later than the last mark. The cluster was idle, or the rest is not archived.
+    """
+
+    base: BaseManifest
+    revision: int
+    last_index: int
+    mark: Mark | None = None
+    is_after_end: bool = False
+
+
+class Catalog:
+    """The timelines of an archive, oldest first, as they are when this is created."""
+
+    def __init__(self, archive: Archive) -> None:
+        self.archive = archive
+        found = [TimelineCatalog(archive, timeline_id) for timeline_id in archive.timeline_ids()]
+        self.timelines = sorted(found, key=lambda one: one.timeline.created_ns)
+
+    def choose_timeline(self, timeline_id: str | None = None) -> TimelineCatalog:
+        """Return the timeline with this id, or else the only one with data. Raises NotRestorableError."""
+        url = self.archive.store.url
+        if not self.timelines:
+            raise NotRestorableError(f"there is no archive at {url}{self._advice_on_url()}")
+        if timeline_id is not None:
+            found = [one for one in self.timelines if one.id == timeline_id.strip().lower()]
+            problem = f"{url} has no timeline {timeline_id!r}"
+        else:
+            found = [one for one in self.timelines if not one.is_empty]
+            problem = (
+                f"{url} has several timelines; choose one with --timeline" if found else f"{url} has no base"
+            )
+        if len(found) != 1:
+            raise NotRestorableError("\n".join([problem, *(one.describe() for one in self.timelines)]))
+        return found[0]
+
+    def highest_revision(self) -> int:
+        """Return the highest revision in the readable files of all timelines."""
+        return max((end.revision for one in self.timelines if (end := one.newest())), default=0)
+
+    def _advice_on_url(self) -> str:
+        if {"base", "log"} <= set(self.archive.store.folders()):
+            return ": this is one timeline; give the folder above it"
+        return ""
+
+
+class TimelineCatalog:
+    """The bases and segments of one timeline. Files that turn out to be unreadable are left out.
+
+    Attributes:
+        timeline: if its file is unreadable, what the bases say about it.
+        bases: the usable ones, by index.
+        segments: the first indexes of the usable segments, in ascending order.
+        problems: the error of each file that was found unreadable, by its name.
+        is_checked: all headers have been read.
+    """
+
+    def __init__(self, archive: Archive, timeline_id: str) -> None:
+        self.archive = archive
+        self.id = timeline_id
+        self.problems: dict[str, BackupError] = {}
+        self.bases: list[BaseManifest] = []
+        self.is_checked = False
+        base_indexes = archive.base_indexes(timeline_id)
+        self.segments = array("Q", sorted(archive.segment_indexes(timeline_id)))
+        self.is_empty = not base_indexes and not self.segments
+        self._listed_index_max = max([0, *base_indexes[-1:], *self.segments[-1:]])
+        self._holes: set[int] = set()  # indexes at which the log is known to be interrupted
+        self._read_header = functools.lru_cache(CACHED_HEADERS_MAX)(archive.read_header)
+        for index in base_indexes:
+            try:
+                self.bases.append(archive.read_manifest(timeline_id, index))
+            except (DamagedError, NewerFormatError) as error:
+                self.problems[names.manifest_name(timeline_id, index)] = error
+        self.timeline = self._read_timeline()
+
+    def choose(self, *, revision: int | None = None, time_ns: int | None = None) -> Choice:
+        """Choose the files for a revision, for a time, or else for the newest state.
+
+        Raises:
+            NotRestorableError: the moment is too old, too new, in a gap, or behind a file in `problems`.
+            NewerFormatError: a newer release has written to this timeline.
+        """
+        choice = self._choose_time(time_ns) if revision is None else self._choose_revision(revision)
+        for error in self.problems.values():
+            if isinstance(error, NewerFormatError) and (
+                choice is None or choice.last_index > choice.base.index
+            ):
+                raise error
+        if choice is None or self._first_hole(choice.base.index, choice.last_index) is not None:
+            raise self._refusal(revision, time_ns)
+        return choice
+
+    def entries(self, after_index: int, last_index: int) -> Iterator[tuple[SegmentHeader, list[Entry]]]:
+        """Yield the entries behind `after_index` up to `last_index`, one segment at a time.
+
+        Raises DamagedError, which belongs into `exclude`, if a segment is missing or does not fit.
+        """
+        previous = None
+        index = after_index + 1
+        while index <= last_index:
+            header, entries = self.archive.read_segment(self.id, self._segment_with(index))
+            self._check_link(previous, header)
+            yield header, entries[index - header.first_index : last_index + 1 - header.first_index]
+            previous, index = header, header.last_index + 1
+
+    def exclude(self, error: DamagedError) -> None:
+        """Leave out a damaged file. `choose` may then find an older base, or says what is left."""
+        self.problems.setdefault(error.name, error)
+        self.bases = [one for one in self.bases if error.name not in (one.name, *map(one.name_of, one.files))]
+        folder, _, last = error.name.rpartition("/")
+        if folder == names.log_folder(self.id):
+            self._drop_segment(int(last))
+
+    def header(self, first_index: int) -> SegmentHeader | None:
+        """Return the header of a segment. An unreadable one is left out from now on."""
+        try:
+            return self._read_header(self.id, first_index)
+        except (DamagedError, NewerFormatError) as error:
+            self.problems.setdefault(names.segment_name(self.id, first_index), error)
+            self._drop_segment(first_index)
+            return None
+
+    def covering(self, index: int) -> SegmentHeader | None:
+        """Return the header of a segment that has the entry `index`."""
+        return next((one for one in self._headers_up_to(index) if one.last_index >= index), None)
+
+    def last_header(self) -> SegmentHeader | None:
+        """Return the header at the end of the readable log."""
+        return self._last_reached(lambda _: True)
+
+    def newest(self) -> Mark | None:
+        """Return the last moment in a readable file, whether or not it can be restored."""
+        header = self.last_header()
+        marks = [*(header.marks[-1:] if header else ()), *(one.mark for one in self.bases[-1:])]
+        return max(marks, key=lambda mark: mark.index, default=None)
+
+    def check_headers(self, advance: Callable[[], object] = lambda: None) -> None:
+        """Read all headers, to find the holes that bisection misses. `advance` is called for each."""
+        previous = None
+        for first_index in self.segments[:]:
+            advance()
+            header = self.header(first_index)
+            if header is None:
+                continue
+            try:
+                self._check_link(previous, header)
+            except DamagedError as error:
+                self.exclude(error)
+                continue
+            if previous is not None and first_index > previous.last_index + 1:
+                self._holes.add(previous.last_index + 1)
+            if previous is None or header.last_index > previous.last_index:
+                previous = header
+        self.is_checked = True
+
+    def spans(self) -> list[Span]:
+        """Return what can be restored, oldest first. Between two spans is a gap."""
+        checked_max = CHECKED_REMOTE_MAX if self.archive.store.is_remote else CHECKED_LOCAL_MAX
+        if not self.is_checked and len(self.segments) <= checked_max:
+            self.check_headers()
+        spans: list[Span] = []
+        for base, following in zip(self.bases, [*self.bases[1:], None], strict=False):
+            last = self._reach(base, following.index if following else self._listed_index_max)
+            is_joined = bool(spans) and spans[-1].last.index >= base.index
+            first = spans.pop().first if is_joined else base.mark
+            spans.append(Span(first, last, self._end_reason(last.index, following)))
+        return spans
+
+    def describe(self) -> str:
+        """Return lines that say what can be restored, for the end of an error."""
+        spans = self.spans()
+        lines = [f"timeline {self.id} of cluster {self.timeline.cluster_id:x} can restore"]
+        lines += [f"  {span}" + (f"; then {span.end_reason}" if span.end_reason else "") for span in spans]
+        if not spans:
+            lines[0] += " nothing: it has no usable base"
+        lines += [f"  {error}" for error in self.problems.values() if str(error) not in "".join(lines)][:10]
+        if not self.is_checked:
+            lines.append("  if no other file is damaged; `etcdpyutl backup verify` checks all of them")
+        return "\n".join(lines)
+
+    # ---- choosing
+
+    def _choose_revision(self, revision: int) -> Choice | None:
+        base = next((one for one in reversed(self.bases) if one.revision <= revision), None)
+        if base is None:
+            return None
+        header = self._last_reached(lambda one: one.revision_before <= revision)
+        if header is not None and header.last_index > base.index:
+            return Choice(base, revision, header.last_index) if header.revision_after >= revision else None
+        return Choice(base, revision, base.index) if base.revision == revision else None
+
+    def _choose_time(self, time_ns: int | None) -> Choice | None:
+        def is_reached(mark: Mark) -> bool:
+            return time_ns is None or mark.time_ns <= time_ns
+
+        header = self._last_reached(lambda one: is_reached(one.marks[0]))
+        marks = [*(header.marks if header else ()), *(one.mark for one in self.bases)]
+        mark = max(filter(is_reached, marks), key=lambda one: (one.index, one.time_ns), default=None)
+        base = next((one for one in reversed(self.bases) if mark and one.index <= mark.index), None)
+        if mark is None or base is None:
+            return None
+        is_end = mark.time_ns != time_ns and self.covering(mark.index + 1) is None
+        if is_end and self._listed_index_max > mark.index:
+            return None
+        return Choice(base, mark.revision, mark.index, mark, is_after_end=is_end and time_ns is not None)
+
+    def _refusal(self, revision: int | None, time_ns: int | None) -> NotRestorableError:
+        spans, end = self.spans(), self.newest()
+        moment, is_early, is_late = "the newest state", False, False
+        if revision is not None:
+            moment = f"revision {revision}"
+            is_early = bool(spans) and revision < spans[0].first.revision
+            is_late = end is not None and revision > end.revision and end.index >= self._listed_index_max
+        elif time_ns is not None:
+            moment = time_text(time_ns)
+            is_early = bool(spans) and time_ns < spans[0].first.time_ns
+        if not spans:
+            problem = "cannot be restored"
+        elif is_early:
+            problem = "is before the oldest usable base"
+        else:
+            problem = "is not in the archive yet" if is_late else "is in a gap of the archive"
+        return NotRestorableError(f"{moment} {problem}\n{self.describe()}")
+
+    # ---- the log
+
+    def _last_reached(self, is_reached: Callable[[SegmentHeader], bool]) -> SegmentHeader | None:
+        """Return the last header for which a condition holds. It must hold for all before that one."""
+        found, low, high = None, 0, len(self.segments)
+        while low < high:
+            middle = high - 1 if high == len(self.segments) else (low + high) // 2  # mostly it is the last
+            header = self.header(self.segments[middle])
+            if header is None:
+                high -= 1
+            elif is_reached(header):
+                found, low = header, middle + 1
+            else:
+                high = middle
+        while found and (longer := self.covering(found.last_index + 1)) and is_reached(longer):
+            found = longer
+        return found
+
+    def _headers_up_to(self, index: int) -> Iterator[SegmentHeader]:
+        """Yield the last few headers that begin at `index` or before it, the latest first."""
+        end = bisect_right(self.segments, index)
+        return filter(None, map(self.header, reversed(self.segments[max(0, end - OVERLAPS_MAX) : end])))
+
+    def _segment_with(self, index: int) -> int:
+        position = bisect_left(self.segments, index)
+        if position < len(self.segments) and self.segments[position] == index:
+            return index
+        header = self.covering(index)
+        if header is None:
+            name = names.segment_name(self.id, index)
+            known = self.problems.get(name)
+            raise known if isinstance(known, DamagedError) else MissingError(name)
+        return header.first_index
+
+    def _check_link(self, previous: SegmentHeader | None, header: SegmentHeader) -> None:
+        if previous is None or previous.last_index + 1 != header.first_index:
+            return
+        is_linked = header.previous_digest in ("", previous.digest) or any(
+            one.digest == header.previous_digest for one in self._headers_up_to(previous.last_index)
+        )
+        if not is_linked or header.revision_before != previous.revision_after:
+            raise DamagedError(
+                header.name, f"does not continue {previous.name}: they are of different histories"
+            )
+
+    def _drop_segment(self, first_index: int) -> None:
+        self._holes.add(first_index)
+        position = bisect_left(self.segments, first_index)
+        if position < len(self.segments) and self.segments[position] == first_index:
+            del self.segments[position]
+
+    def _first_hole(self, after_index: int, last_index: int) -> int | None:
+        """Return the first index in a range that is known to be in no segment."""
+        suspects = sorted(one for one in {after_index + 1, *self._holes} if after_index < one <= last_index)
+        return next((index for index in suspects if self.covering(index) is None), None)
+
+    def _reach(self, base: BaseManifest, index_max: int) -> Mark:
+        """Return the end of the log that continues a base, or of its segment that has `index_max`."""
+        while True:
+            problems = len(self.problems)
+            hole = self._first_hole(base.index, index_max)
+            headers = self._headers_up_to(index_max if hole is None else hole - 1)
+            last = max([base.mark, *(one.marks[-1] for one in headers)], key=lambda mark: mark.index)
+            if problems == len(self.problems):  # otherwise there is a new hole
+                return last
+
+    def _end_reason(self, last_index: int, following: BaseManifest | None) -> str:
+        if last_index >= (following.index if following else self._listed_index_max):
+            return ""
+        name = names.segment_name(self.id, last_index + 1)
+        if name in self.problems:
+            return str(self.problems[name])
+        if following is not None and following.gap is not None and following.gap.after_index <= last_index:
+            return f"a gap: {following.gap.reason}"
+        return str(MissingError(name))
+
+    def _read_timeline(self) -> Timeline:
+        try:
+            return self.archive.read_timeline(self.id)
+        except (DamagedError, NewerFormatError) as error:
+            self.problems[names.timeline_name(self.id)] = error
+        cluster_id, time_ns = (self.bases[0].cluster_id, self.bases[0].time_ns) if self.bases else (0, 0)
+        return Timeline(id=self.id, cluster_id=cluster_id, created_ns=time_ns, reason="unknown")
+
+
+def time_text(time_ns: int) -> str:
+    """Return a time in RFC 3339. It is rounded up to milliseconds, so that it selects the mark it shows."""
+    moment = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=-(-time_ns // 1_000_000))
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -1,0 +1,141 @@
+"""A store in a directory. Only the owner may read what it creates."""
+
+from __future__ import annotations
+
+import errno
+import os
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Final
+
+from etcdpy import fsync
+from etcdpy.backup.errors import MissingError, StoreError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+# Between the name of a file and a random number, while the file is written.
+TEMPORARY_MARK: Final = ".tmp-"
+_ABSENT: Final = (FileNotFoundError, NotADirectoryError)
+
+
+class DirectoryStore:
+    """`Store` on a file system with hard links. Making a link is atomic, and fails if its name exists."""
+
+    is_remote = False
+
+    def __init__(self, root: Path, url: str = "") -> None:
+        self._root = root.absolute()
+        self.url = url or self._root.as_uri()
+
+    def create(self, name: str, data: bytes) -> bool:
+        path = self._root / name
+        upload = self.upload(f"{name}{TEMPORARY_MARK}{os.urandom(8).hex()}")
+        with _explained("write", path):
+            try:
+                upload.write(data)
+                upload.sync()
+                is_new = _link(upload.path, path)
+            finally:
+                upload.abort()
+            # Also if the name exists: its writer may have crashed before this sync.
+            fsync.sync_name(path)
+        return is_new
+
+    def upload(self, name: str) -> _FileUpload:
+        path = self._root / name
+        with _explained("write", path):
+            _make_directory(path.parent)
+            return _FileUpload(path)
+
+    def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
+        path = self._root / name
+        with _explained("read", path):
+            try:
+                with path.open("rb") as file:
+                    file.seek(start)
+                    return file.read(length)
+            except (*_ABSENT, IsADirectoryError):
+                raise MissingError(name) from None
+
+    def files(self, folder: str, after: str = "") -> Iterator[str]:
+        return (one.name for one in self._entries(self._root / folder) if one.name > after)
+
+    def folders(self) -> list[str]:
+        with _explained("list", self._root):
+            return [one.name for one in self._entries(self._root) if one.is_dir()]
+
+    def delete(self, name: str) -> None:
+        path = self._root / name
+        with _explained("delete", path), suppress(*_ABSENT):
+            path.unlink()
+            # Pruning relies on the order of its deletions.
+            fsync.sync_name(path)
+
+    def _entries(self, directory: Path) -> Iterator[os.DirEntry[str]]:
+        with _explained("list", directory), suppress(FileNotFoundError), os.scandir(directory) as entries:
+            yield from entries
+
+
+class _FileUpload:
+    """`Upload` into a new file."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._file = open(path, "xb", buffering=0, opener=lambda name, flags: os.open(name, flags, 0o600))  # noqa: SIM115
+        self._unsynced_bytes = 0
+
+    def write(self, data: bytes) -> None:
+        with _explained("write", self.path):
+            rest = memoryview(data)
+            while rest:
+                rest = rest[self._file.write(rest) :]
+            # A write-ahead log on the same disk then waits for one piece, not for the whole file.
+            self._unsynced_bytes += len(data)
+            if self._unsynced_bytes >= fsync.PIECE_BYTES:
+                self.sync()
+
+    def sync(self) -> None:
+        fsync.sync_data(self._file.fileno())
+        self._unsynced_bytes = 0
+
+    def finish(self) -> None:
+        with _explained("write", self.path):
+            self.sync()
+            self._file.close()
+            fsync.sync_name(self.path)
+
+    def abort(self) -> None:
+        with suppress(OSError):
+            self._file.close()
+        with suppress(OSError):
+            self.path.unlink()
+
+
+def _link(source: Path, target: Path) -> bool:
+    try:
+        os.link(source, target)
+    except FileExistsError:
+        return False
+    except OSError as error:
+        if error.errno in (errno.EPERM, errno.ENOSYS, *fsync.UNSUPPORTED):
+            raise StoreError(f"cannot write {target}: its file system has no hard links") from error
+        raise
+    return True
+
+
+def _make_directory(path: Path) -> None:
+    if not path.is_dir():
+        _make_directory(path.parent)
+        if path.exists() and not path.is_dir():
+            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR))
+        path.mkdir(mode=0o700, exist_ok=True)
+        fsync.sync_name(path)
+
+
+@contextmanager
+def _explained(action: str, path: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise StoreError(f"cannot {action} {path}: {(error.strerror or str(error)).lower()}") from error

@@ -1,0 +1,210 @@
+"""Encryption with age, through `pyrage`. Members hold only recipients, which are public keys.
+
+Only the streaming functions of `pyrage` are used: the others stop all threads until they return.
+"""
+
+from __future__ import annotations
+
+import queue
+import threading
+from typing import TYPE_CHECKING, Any, Final
+
+from etcdpy.backup.errors import SettingError, WrongKeyError
+from etcdpy.backup.location import import_extra
+from etcdpy.text_input import decode_text, split_list, unwrap
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+    from pathlib import Path
+
+PRIVATE_PREFIX: Final = "AGE-SECRET-KEY-"
+IDENTITY_BYTES_MAX: Final = 1 << 20
+
+
+class Recipients:
+    """The public keys for which files are encrypted. False if there are none. Raises SettingError."""
+
+    def __init__(self, texts: Iterable[str] = ()) -> None:
+        items = [item for text in texts for item in split_list(text)]
+        self._keys = [_parse_recipient(item, number) for number, item in enumerate(items, 1)]
+        self.names: tuple[str, ...] = tuple(sorted({str(key) for key in self._keys}))
+
+    def __bool__(self) -> bool:
+        return bool(self._keys)
+
+    def encrypt(self, pieces: Iterable[bytes], write: Callable[[bytes], object]) -> None:
+        """Pass an age file with the content `pieces` to `write`."""
+        _Streams(pieces, write).run(_pyrage().encrypt_io, self._keys)
+
+
+class Identities:
+    """The private keys that decrypt files. False if there are none. Raises SettingError."""
+
+    def __init__(self, texts: Iterable[str] = ()) -> None:
+        self._keys = [key for text in texts for key in _parse_identities(text, "the identity")]
+
+    @classmethod
+    def from_files(cls, paths: Iterable[Path]) -> Identities:
+        """Read files as `age-keygen` writes them."""
+        identities = cls()
+        for path in paths:
+            identities._keys += _parse_identities(_read_identity_file(path), f"the identity file {path}")
+        return identities
+
+    def __bool__(self) -> bool:
+        return bool(self._keys)
+
+    def check(self, name: str, recipients: Iterable[str]) -> None:
+        """Raise WrongKeyError unless one of the keys belongs to one of the recipients of a file."""
+        wanted = sorted(recipients)
+        own = [str(key.to_public()) for key in self._keys]
+        if not set(own).intersection(wanted):
+            given = (
+                f"the given identities belong to {', '.join(own)}" if own else "give its key with --identity"
+            )
+            raise WrongKeyError(f"{name} is encrypted for {', '.join(wanted)}; {given}")
+
+    def decrypt(self, pieces: Iterable[bytes], write: Callable[[bytes], object]) -> None:
+        """Pass the content of an age file to `write`. Raises ValueError if it cannot be decrypted."""
+        _Streams(pieces, write).run(_pyrage().decrypt_io, self._keys)
+
+
+class Encryptor:
+    """Encrypts data that arrives in pieces. `pyrage` pulls its input, so it runs in a thread of its own."""
+
+    def __init__(self, recipients: Recipients, write: Callable[[bytes], object]) -> None:
+        self._pieces: queue.Queue[bytes | None] = queue.Queue(maxsize=2)
+        self._error: BaseException | None = None
+        self._worker = threading.Thread(
+            target=self._run, args=(recipients, write), name="backup-encryption", daemon=True
+        )
+        self._worker.start()
+
+    def write(self, data: bytes) -> None:
+        if self._error is not None:
+            raise self._error
+        self._pieces.put(data)
+
+    def finish(self) -> None:
+        """Write the end of the file."""
+        self.close()
+        if self._error is not None:
+            raise self._error
+
+    def close(self) -> None:
+        """End the thread. May be called again."""
+        if self._worker.is_alive():
+            self._pieces.put(None)
+            self._worker.join()
+
+    def _run(self, recipients: Recipients, write: Callable[[bytes], object]) -> None:
+        pieces = iter(self._pieces.get, None)
+        try:
+            recipients.encrypt(pieces, write)
+        except BaseException as error:  # noqa: BLE001 - raised in the writing thread
+            self._error = error
+        for _ in pieces:  # the writing thread must not wait for room in the queue
+            pass
+
+
+def generate_identity() -> tuple[str, str]:
+    """Return a new private key and its recipient."""
+    key = _pyrage().x25519.Identity.generate()
+    return str(key), str(key.to_public())
+
+
+class _Streams:
+    """The input and the output of `pyrage`. Keeps their errors, of which `pyrage` passes on only the text."""
+
+    def __init__(self, pieces: Iterable[bytes], write: Callable[[bytes], object]) -> None:
+        self._pieces = filter(None, pieces)
+        self._rest = memoryview(b"")
+        self._write = write
+        self._error: BaseException | None = None
+
+    def run(self, function: Callable[[object, object, list[Any]], None], keys: list[Any]) -> None:
+        try:
+            function(self, self, keys)
+        except (OSError, _pyrage().DecryptError, _pyrage().EncryptError) as error:
+            if self._error is None:
+                raise ValueError(str(error)) from error
+        if self._error is not None:  # an error of the last write is not even passed on
+            raise self._error
+
+    def read(self, size: int) -> bytes:
+        try:
+            self._rest = self._rest or memoryview(next(self._pieces, b""))
+        except BaseException as error:
+            self._error = self._error or error
+            raise
+        piece, self._rest = self._rest[:size], self._rest[size:]
+        return bytes(piece)
+
+    def write(self, data: bytes) -> int:
+        if self._error is not None:
+            raise self._error
+        try:
+            self._write(data)
+        except BaseException as error:
+            self._error = error
+            raise
+        return len(data)
+
+    def flush(self) -> None:
+        """Do nothing: there is no buffer."""
+
+
+def _pyrage() -> Any:
+    return import_extra("pyrage", "an encrypted backup")
+
+
+def _parse_recipient(text: str, number: int) -> Any:
+    """The error does not repeat the text, which may be a private key."""
+    if PRIVATE_PREFIX in text.upper():
+        raise SettingError(
+            f"backup recipient {number} is a private key; members need only the public one, "
+            "which `age-keygen -y FILE` prints"
+        )
+    try:
+        return _pyrage().x25519.Recipient.from_str(text)
+    except _pyrage().RecipientError:
+        problem = (
+            "has a wrong, missing or extra character" if text.startswith("age1") else "is no public age key"
+        )
+        raise SettingError(
+            f"backup recipient {number} {problem}: expected age1 and 58 more characters"
+        ) from None
+
+
+def _read_identity_file(path: Path) -> str:
+    if PRIVATE_PREFIX in str(path).upper():
+        raise SettingError("--identity takes the name of a file, not the key itself")
+    try:
+        with path.open("rb") as file:
+            return decode_text(file.read(IDENTITY_BYTES_MAX), "replace")
+    except OSError as error:
+        raise SettingError(
+            f"cannot read the identity file {path}: {(error.strerror or '').lower()}"
+        ) from error
+
+
+def _parse_identities(text: str, source: str) -> list[Any]:
+    """The errors do not repeat a line, which may be most of a private key."""
+    if text.lstrip().startswith(("age-encryption.org/", "-----BEGIN AGE ENCRYPTED")):
+        raise SettingError(
+            f"{source} is encrypted; decrypt it first, for example with --identity <(age -d FILE)"
+        )
+    keys = []
+    for number, line in enumerate(map(unwrap, text.splitlines()), 1):
+        if not line or line.startswith(("#", "Public key: ")):  # `age-keygen 2>&1` adds the second
+            continue
+        try:
+            keys.append(_pyrage().x25519.Identity.from_str(line))
+        except _pyrage().IdentityError:
+            kind = "a public key" if line.startswith("age1") else "no valid private age key"
+            raise SettingError(
+                f"line {number} of {source} is {kind}: expected {PRIVATE_PREFIX}1..."
+            ) from None
+    if not keys:
+        raise SettingError(f"{source} contains no key")
+    return keys

@@ -1,0 +1,171 @@
+"""What an archive says about itself in plain text: timelines, headers of segments, manifests of bases.
+
+Times are nanoseconds since 1970 in UTC. `documents` encodes these classes: the names of their fields are the
+stored format, and a field that is added later needs a default.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from etcdpy.backup import names
+from etcdpy.proto import raft_internal_pb2
+from etcdpy.raft.messages import EntryType
+from etcdpy.wire.protobuf import decode_varint
+
+if TYPE_CHECKING:
+    from etcdpy.raft.messages import Entry
+
+FORMAT: Final = 1
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Timeline:
+    """One history of a cluster, in which an index always means the same entry.
+
+    Attributes:
+        id: 16 hexadecimal digits (`names.random_id`).
+        reason: why it began, for operators.
+        parent, parent_index: the timeline and the index from which it branched, if they are known.
+    """
+
+    id: str
+    cluster_id: int
+    created_ns: int
+    reason: str
+    parent: str = ""
+    parent_index: int = 0
+
+
+class Mark(NamedTuple):
+    """At `time_ns` a member had applied the entries up to `index`, which gave `revision`.
+
+    An approximate mark was made while the member caught up: the entries were committed earlier.
+    """
+
+    index: int  # type: ignore[assignment]  # hides the method of tuples
+    revision: int
+    time_ns: int
+    is_approximate: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Anchor:
+    """Identifies an entry, so that a member without a private key can compare the archive with its log."""
+
+    index: int
+    term: int
+    digest: str
+
+    @classmethod
+    def of(cls, entry: Entry) -> Anchor:
+        """Digest only the id of a request: a short value could be guessed from a digest of the content."""
+        identity = b"%d" % _request_id(entry.data) if entry.type == EntryType.NORMAL else entry.data
+        return cls(entry.index, entry.term, hashlib.sha256(identity).hexdigest())
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SegmentHeader:
+    """Describes the entries from `first_index` to `last_index`.
+
+    Attributes:
+        marks: at least one, never decreasing; the last is that of `last_index`.
+        anchor: the last entry with data, in this segment or before it.
+        release, lease_ttl_min_s: of the member that applied the entries; replay depends on them.
+        recipients: the public keys for which the body is encrypted; none if it is not.
+        entries_bytes: the size of the body when it is unpacked.
+        size, digest: of the stored body. The digest is SHA-256.
+        previous_digest: `digest` of the segment before; empty at the beginning and behind a gap.
+    """
+
+    timeline: str
+    first_index: int
+    last_index: int
+    last_term: int
+    revision_before: int
+    revision_after: int
+    marks: tuple[Mark, ...]
+    anchor: Anchor | None
+    release: str
+    lease_ttl_min_s: int
+    recipients: tuple[str, ...]
+    entries_bytes: int
+    size: int
+    digest: str
+    previous_digest: str
+
+    @property
+    def name(self) -> str:
+        return names.segment_name(self.timeline, self.first_index)
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """Entries behind `after_index` were not archived. The base that has this record closes the gap."""
+
+    after_index: int
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class StoredFile:
+    """A file beside a manifest: the last part of its name, its size and SHA-256, and its unpacked size."""
+
+    name: str
+    size: int
+    digest: str
+    content_bytes: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BaseManifest:
+    """Describes a base: the state after the entry `index`, which a member had at `time_ns`.
+
+    Attributes:
+        anchor: the last entry with data up to `index`, if it is known.
+        snapshot: an etcd snapshot.
+        v2: the v2 store, which is not in a snapshot. It has a file of its own, because it must be encrypted.
+    """
+
+    timeline: str
+    cluster_id: int
+    index: int
+    term: int
+    revision: int
+    time_ns: int
+    release: str
+    lease_ttl_min_s: int
+    anchor: Anchor | None
+    gap: Gap | None
+    recipients: tuple[str, ...]
+    snapshot: StoredFile
+    v2: StoredFile | None
+
+    @property
+    def name(self) -> str:
+        return names.manifest_name(self.timeline, self.index)
+
+    @property
+    def mark(self) -> Mark:
+        return Mark(self.index, self.revision, self.time_ns)
+
+    @property
+    def files(self) -> tuple[StoredFile, ...]:
+        return (self.snapshot,) if self.v2 is None else (self.snapshot, self.v2)
+
+    def name_of(self, file: StoredFile) -> str:
+        return f"{names.base_folder(self.timeline)}/{file.name}"
+
+
+def _request_id(data: bytes) -> int:
+    """Return the id that the proposing member gave a request. It contains the time, so it is not repeated."""
+    if data.startswith(b"\x08") and (number := decode_varint(data, 1)[0]):  # requests of the v2 API
+        return number
+    try:
+        return raft_internal_pb2.InternalRaftRequest.FromString(data).header.ID
+    except DecodeError:
+        return 0

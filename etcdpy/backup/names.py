@@ -1,0 +1,39 @@
+"""The names of the files in an archive. Indexes have 20 digits, so that names sort like numbers."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+TIMELINE_ID: Final = re.compile(r"[0-9a-f]{16}")
+# Last parts of names. The first group is the index.
+SEGMENT: Final = re.compile(r"([01][0-9]{19})")
+MANIFEST: Final = re.compile(r"([01][0-9]{19})\.json")
+BASE_FILE: Final = re.compile(r"([01][0-9]{19})-[0-9a-f]{16}(\.v2)?")
+# What a crash leaves of a segment or a manifest in a directory.
+TEMPORARY: Final = re.compile(r"([01][0-9]{19})(\.json)?\.tmp-[0-9a-f]{16}")
+
+
+def timeline_name(timeline_id: str) -> str:
+    return f"{timeline_id}/timeline.json"
+
+
+def log_folder(timeline_id: str) -> str:
+    return f"{timeline_id}/log"
+
+
+def base_folder(timeline_id: str) -> str:
+    return f"{timeline_id}/base"
+
+
+def segment_name(timeline_id: str, first_index: int) -> str:
+    return f"{log_folder(timeline_id)}/{first_index:020}"
+
+
+def manifest_name(timeline_id: str, index: int) -> str:
+    return f"{base_folder(timeline_id)}/{index:020}.json"
+
+
+def random_id(number: int) -> str:
+    """Return 64 random bits as the id of a timeline or of an upload."""
+    return f"{number:016x}"

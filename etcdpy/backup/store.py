@@ -1,0 +1,73 @@
+"""The interface of all stores: immutable files with names like `a/b/c`. Threads may share a store."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, Protocol
+
+from etcdpy.backup.directory_store import DirectoryStore
+from etcdpy.backup.errors import StoreError
+from etcdpy.backup.location import parse_url
+from etcdpy.backup.object_store import ObjectStore
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+PROBE_NAME: Final = "probe"
+PROBE_TEXT: Final = b"etcdpy checks with this file that the store does not overwrite files.\n"
+
+
+class Store(Protocol):
+    """A directory or a folder in a bucket. Each method raises StoreError if the store fails.
+
+    Attributes:
+        url: for messages; it contains no credentials.
+    """
+
+    url: str
+    is_remote: bool
+
+    def create(self, name: str, data: bytes) -> bool:
+        """Write a whole file, atomically and durably. Return False and change nothing if the name exists."""
+
+    def upload(self, name: str) -> Upload:
+        """Begin a large file under a name that nobody else uses. A crash may leave a part of it."""
+
+    def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
+        """Return a file or a range, which is shorter at the end of the file. Raises MissingError."""
+
+    def files(self, folder: str, after: str = "") -> Iterator[str]:
+        """Yield the last parts of the names in a folder that sort behind `after`, in any order."""
+
+    def folders(self) -> list[str]:
+        """Return the folders at the top."""
+
+    def delete(self, name: str) -> None:
+        """Delete a file. It is not an error if it does not exist."""
+
+
+class Upload(Protocol):
+    """A file that is written in pieces. It ends with `finish`, or with `abort`, also after an error."""
+
+    def write(self, data: bytes) -> None: ...
+
+    def finish(self) -> None:
+        """Make the file complete and durable."""
+
+    def abort(self) -> None:
+        """Remove what was written, as far as possible. Never raises."""
+
+
+def open_store(url: str) -> Store:
+    """Return the store of a URL without contacting or creating it. Raises SettingError."""
+    location = parse_url(url)
+    return ObjectStore(location) if location.is_remote else DirectoryStore(Path(location.path), location.url)
+
+
+def check_conditional_creation(store: Store) -> None:
+    """Raise StoreError unless the store is writable and refuses to create a file twice."""
+    if store.create(PROBE_NAME, PROBE_TEXT) and store.create(PROBE_NAME, PROBE_TEXT):
+        raise StoreError(
+            f"{store.url} overwrites existing files although it is told not to (If-None-Match), "
+            "so two members could damage the archive"
+        )

@@ -1,0 +1,70 @@
+"""Small archives with made-up entries, for tests of the files and the catalog. They cannot be replayed.
+
+Entry N gives revision N and is applied at second N.
+"""
+
+from etcdpy.backup.archive import Archive, BaseState
+from etcdpy.backup.catalog import TimelineCatalog
+from etcdpy.backup.format import Mark, Timeline
+from etcdpy.backup.memory_store import MemoryStore
+from etcdpy.raft.messages import Entry
+
+SECOND = 10**9
+TIMELINE_ID = "00000000000000aa"
+
+
+class History:
+    """Writes one timeline."""
+
+    def __init__(self, store=None, timeline_id=TIMELINE_ID, *, salt=b"value", **keys):
+        self.store = MemoryStore() if store is None else store
+        self.archive = Archive(self.store, **keys)
+        self.id = timeline_id
+        self.timeline = Timeline(id=timeline_id, cluster_id=0xC1, created_ns=0, reason="first start")
+        self.archive.create_timeline(self.timeline)
+        self._salt = salt
+        self._by_end = {}
+
+    def entries(self, first, last):
+        return [Entry(2, index, data=b"%b %d" % (self._salt, index)) for index in range(first, last + 1)]
+
+    def segment(self, first, last, marks=None):
+        header = self.archive.write_segment(
+            self.id,
+            self.entries(first, last),
+            revision_before=first - 1,
+            marks=marks or [Mark(index, index, index * SECOND) for index in range(first, last + 1)],
+            previous=self._by_end.get(first - 1),
+            release="1.0",
+            lease_ttl_min_s=2,
+        )
+        self._by_end[header.last_index] = header
+        return header
+
+    def log(self, first, last, step=10):
+        return [self.segment(one, min(one + step - 1, last)) for one in range(first, last + 1, step)]
+
+    def base(self, index, gap=None, content=None, v2_data=b""):
+        pieces = content or [b"snapshot %b %d" % (self._salt, index)]
+        return self.archive.write_base(self.timeline, base_state(index, gap), pieces, v2_data)
+
+    def catalog(self):
+        return TimelineCatalog(self.archive, self.id)
+
+
+def base_state(index, gap=None):
+    return BaseState(
+        index=index, term=2, revision=index, time_ns=index * SECOND, release="1.0", lease_ttl_min_s=2, gap=gap
+    )
+
+
+def read_moment(catalog, **moment):
+    """Read all files of a moment. Return the index of its base and the entries behind it."""
+    choice = catalog.choose(**moment)
+    catalog.archive.read_base(choice.base, lambda _: None)
+    batches = catalog.entries(choice.base.index, choice.last_index)
+    return choice.base.index, [entry for _, entries in batches for entry in entries]
+
+
+def ranges(catalog):
+    return [(span.first.revision, span.last.revision) for span in catalog.spans()]
