@@ -7,6 +7,7 @@ import functools
 from typing import TYPE_CHECKING, ParamSpec, TypeVar
 
 from etcdpy.client.caller import DEFAULT, Caller, Timeout
+from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 
 if TYPE_CHECKING:
@@ -25,7 +26,7 @@ Response = TypeVar("Response", bound="Message")
 
 
 class Calls:
-    """Passes requests to the `Caller`. `within` and `at` return copies with another timeout or endpoint."""
+    """Passes requests to the `Caller`. `within`, `at` and `namespace` return copies with other defaults."""
 
     _caller: Caller
     _timeout: Timeout = DEFAULT
@@ -49,6 +50,23 @@ class Calls:
         """
         view = copy.copy(self)
         view._endpoint = self._caller.find_endpoint(endpoint).text
+        return view
+
+    def namespace(self, prefix: Key) -> Self:
+        """Return a copy of this client that reads and writes only the keys below a prefix.
+
+        The prefix is added to the keys of all calls, watches and recipes, and removed from the keys that they
+        return. The copy shares the connections: closing either client closes both. Calls without keys, such
+        as `compact`, `revoke` and `snapshot`, concern the whole cluster.
+
+        Args:
+            prefix: usually ends with a separator, because `"app"` also covers the keys of `"app2"`.
+        """
+        start = as_bytes(prefix)
+        if not start:
+            raise ValueError("the prefix of a namespace is empty, so it would cover every key")
+        view = copy.copy(self)
+        view._caller = self._caller.with_namespace(start)
         return view
 
     @sync_or_async

@@ -8,6 +8,7 @@ from __future__ import annotations
 import copy
 import random
 import time
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import grpc
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
+    from etcdpy.client.namespace import Namespace
     from etcdpy.client.settings import Settings
     from etcdpy.client.transport import Metadata, Transport
 
@@ -55,18 +57,27 @@ DEFAULT: Final = Default()
 Timeout = float | Default | None
 
 
+@dataclass(slots=True)
+class _SharedState:
+    """What a caller and its copies must see alike."""
+
+    is_closed: bool = False
+
+
 class Caller:
     """Sends calls to the current endpoint and moves to the next one when it fails.
 
     Attributes:
         on_failure: called with the endpoint after each attempt that could not reach it or had no response.
+        namespace: translates the keys of all requests and responses; None for the keys of the cluster.
     """
 
     def __init__(self, settings: Settings, transport: Transport) -> None:
         self.settings = settings
         self.transport = transport
         self.rng = random.Random()
-        self.is_closed = False
+        self.namespace: Namespace | None = None
+        self._shared = _SharedState()
         self.on_failure: Callable[[Endpoint], None] | None = None
         self._endpoints = [Endpoint.parse(text) for text in settings.endpoints]
         self._metadata: Metadata = ()
@@ -80,6 +91,27 @@ class Caller:
         caller = copy.copy(self)
         caller._metadata = metadata
         return caller
+
+    def with_namespace(self, prefix: bytes) -> Caller:
+        """Return a caller with the same connections whose keys are below this prefix of our own keys."""
+        from etcdpy.client.namespace import Namespace
+
+        caller = copy.copy(self)
+        caller.namespace = Namespace(self.cluster_key(prefix))
+        return caller
+
+    def cluster_key(self, key: bytes) -> bytes:
+        """Return a key as the cluster stores it, with the prefix of the namespace."""
+        return key if self.namespace is None else self.namespace.prefix + key
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the client was closed, through this caller or one of its copies."""
+        return self._shared.is_closed
+
+    @is_closed.setter
+    def is_closed(self, is_closed: bool) -> None:
+        self._shared.is_closed = is_closed
 
     # Endpoints.
 
@@ -137,6 +169,8 @@ class Caller:
         """
         fixed = None if endpoint is None else self.find_endpoint(endpoint)
         deadline = self.deadline(timeout)
+        if self.namespace is not None:
+            request = self.namespace.enter_copy(request)
         if repeatable is None:
             repeatable = getattr(rpc, "repeatable", False)
         attempts = Attempts(repeatable=repeatable, has_user=self.settings.user is not None)
@@ -147,9 +181,13 @@ class Caller:
                 token = await self._token_for(rpc, deadline)
                 metadata = self.metadata(token=token)
                 try:
-                    return await self._attempt(target, rpc, request, _left(deadline), metadata)
+                    response = await self._attempt(target, rpc, request, _left(deadline), metadata)
                 except (grpc.RpcError, Unavailable, ValueError) as raw:
                     error = self._error_of_attempt(raw, deadline)
+                else:
+                    if self.namespace is not None:
+                        self.namespace.leave(response)
+                    return response
                 await self._prepare_retry(error, attempts.decide(error), target, token, backoff, deadline)
         except EtcdError as last:
             last.maybe_applied = attempts.maybe_executed and (writes or not repeatable)
@@ -230,6 +268,8 @@ class Caller:
         """
         fixed = None if endpoint is None else self.find_endpoint(endpoint)
         deadline = self.deadline(timeout)
+        if self.namespace is not None:
+            request = self.namespace.enter_copy(request)
         attempts = Attempts(repeatable=True, has_user=self.settings.user is not None)
         backoff = self.new_backoff(fixed)
         while True:
@@ -242,6 +282,8 @@ class Caller:
                 )
                 async for response in stream:
                     has_begun = True
+                    if self.namespace is not None:
+                        self.namespace.leave(response)
                     yield response
             except (grpc.RpcError, Unavailable, ValueError) as raw:
                 error = self._error_of_attempt(raw, deadline)

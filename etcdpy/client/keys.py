@@ -51,8 +51,13 @@ def from_key(start: Key) -> KeyRange:
 
 
 def as_bytes(key: Key) -> bytes:
-    """Return a key as bytes."""
-    return key.encode() if isinstance(key, str) else key
+    """Return a key or a value as bytes. Raises TypeError."""
+    given: object = key
+    if isinstance(given, str):
+        return given.encode()
+    if isinstance(given, bytes | bytearray | memoryview):
+        return bytes(given)
+    raise TypeError(f"keys and values are str or bytes, not {type(given).__name__}")
 
 
 def bounds(keys: Keys) -> tuple[bytes, bytes]:

@@ -190,13 +190,14 @@ class QueueEntry:
         Return False if an earlier claim is still being removed at the deadline.
         """
         lease = claim.lease = self._given_lease
+        name = self._client._caller.cluster_key(self._prefix)  # namespaces share their leases
         while lease is not None:
             claim.check()
             with lease._stream.lock:
-                other = lease._stream.claims.setdefault((lease.id, self._prefix), claim)
+                other = lease._stream.claims.setdefault((lease.id, name), claim)
                 assert isinstance(other, _Claim), f"{other!r} is no claim"
                 if other is claim or other.is_removed:
-                    lease._stream.claims[lease.id, self._prefix] = claim
+                    lease._stream.claims[lease.id, name] = claim
                     break
             if other.lease is not None and not other.lease.is_held:
                 # The lease was taken up again. A later release of the old claim would delete our key.

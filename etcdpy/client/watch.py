@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from types import TracebackType
     from typing import Self
 
+    from etcdpy.client.namespace import Namespace
     from etcdpy.client.results import Event
 
 
@@ -40,12 +41,18 @@ class BaseWatch:
             reported. To continue with another watch, use `resume_revision`.
     """
 
-    def __init__(self, stream: WatchStream, keys: Keys, request: pb.WatchCreateRequest) -> None:
+    def __init__(
+        self,
+        stream: WatchStream,
+        keys: Keys,
+        request: pb.WatchCreateRequest,
+        namespace: Namespace | None = None,
+    ) -> None:
         self.keys = keys
         self.revision = 0
         self._resume_revision = 0
         self._stream = stream
-        self._state = stream.add(request)
+        self._state = stream.add(request, namespace)
         self._pending_events: deque[Event] = deque()
 
     @property
@@ -283,7 +290,7 @@ class WatchCalls(Calls):
             unwanted = pb.WatchCreateRequest.NODELETE if only == "put" else pb.WatchCreateRequest.NOPUT
             request.filters.append(unwanted)
         cls: type[Watch | AsyncWatch] = AsyncWatch if isinstance(self, AsyncMixin) else Watch
-        watch = cls(self._watch_stream, keys, request)
+        watch = cls(self._watch_stream, keys, request, self._caller.namespace)
         deadline = self._caller.deadline(self._timeout)
         try:
             await watch._wait_created(None if deadline is None else max(deadline - time.monotonic(), 0.0))

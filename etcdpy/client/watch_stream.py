@@ -35,6 +35,7 @@ from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from etcdpy.client.caller import Caller
+    from etcdpy.client.namespace import Namespace
     from etcdpy.client.transport import Condition
     from etcdpy.proto import kv_pb2
 
@@ -84,6 +85,8 @@ class WatchState:
     buffered_events: int = 0
     watch_id: int = 0
     fragments: list[kv_pb2.Event] = field(default_factory=list)
+    namespace: Namespace | None = None
+    """Its prefix is part of the keys in `request`, and is removed from the events."""
 
     @property
     def was_created(self) -> bool:
@@ -109,11 +112,14 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
 
     # Methods for `BaseWatch`.
 
-    def add(self, request: pb.WatchCreateRequest) -> WatchState:
-        """Create a watch. Raises Closed."""
+    def add(self, request: pb.WatchCreateRequest, namespace: Namespace | None = None) -> WatchState:
+        """Create a watch for keys of a namespace, by default that of the stream's caller. Raises Closed."""
+        namespace = namespace or self.caller.namespace
+        if namespace is not None:
+            request = namespace.enter_copy(request)
         with self.lock:
             condition = self.caller.transport.new_condition(self.lock)
-            watch = WatchState(request, condition, request.start_revision)
+            watch = WatchState(request, condition, request.start_revision, namespace=namespace)
             self._watches[watch] = None
             try:
                 self.ensure_running()
@@ -248,6 +254,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
     # Events.
 
     def _handle_events(self, watch: WatchState, response: pb.WatchResponse) -> None:
+        if watch.namespace is not None:
+            watch.namespace.leave_events(response.events)
         watch.fragments += [one for one in response.events if one.kv.mod_revision >= watch.next_revision]
         if response.fragment:
             return
