@@ -30,6 +30,8 @@ class Compare:
         self, keys: Keys, target: pb.Compare.CompareTarget, name: str, relation: Relation, wanted: int | bytes
     ) -> None:
         key, range_end = bounds(keys)
+        if relation not in _RELATIONS:
+            raise ValueError(f"etcd compares with {', '.join(_RELATIONS)}, not with {relation!r}")
         fields: dict[str, Any] = {name: wanted}
         self.message = pb.Compare(
             key=key, range_end=range_end, target=target, result=_RELATIONS[relation], **fields

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import TYPE_CHECKING
 
 import grpc
@@ -9,9 +10,9 @@ import grpc
 from etcdpy.client import op, rpcs
 from etcdpy.client.base import Calls, operation_method
 from etcdpy.client.errors import EtcdError
-from etcdpy.client.keys import KeyRange, Keys, bounds
-from etcdpy.client.results import KeyValue, key_value
-from etcdpy.client.sync_async import sync_or_async_iterator
+from etcdpy.client.keys import Key, KeyRange, Keys, bounds
+from etcdpy.client.results import KeyValue, PutResult, key_value
+from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -21,16 +22,51 @@ PAGE_KEYS = 1000
 
 
 class KvCalls(Calls):
-    """The KV service. `get`, `put`, `delete`, `txn` and `compact` are described in `etcdpy.client.op`."""
+    """The KV service. `get`, `delete`, `txn` and `compact` are described in `etcdpy.client.op`."""
 
     get = operation_method(op.get)
-    put = operation_method(op.put)
     delete = operation_method(op.delete)
     txn = operation_method(op.txn)
     compact = operation_method(op.compact)
 
+    @sync_or_async
+    async def put(
+        self,
+        key: Key,
+        value: str | bytes | None,
+        *,
+        lease: op.SupportsLease | int | None = 0,
+        prev_kv: bool = False,
+        ttl: int | None = None,
+    ) -> PutResult:
+        """Write a key.
+
+        Args:
+            value: None keeps the current value.
+            lease: the lease to attach the key to, as an id or as a `Lease`; 0 for none, None keeps the
+                current one.
+            prev_kv: return the previous key-value pair.
+            ttl: delete the key after this many seconds. This grants a lease for the one key, which is a
+                second write; keys that can expire together should share a lease.
+
+        Raises:
+            LeaseNotFound: the lease does not exist.
+            InvalidArgument: the value or the lease is to be kept, but the key does not exist.
+        """
+        operation = op.put(key, value, lease=lease, prev_kv=prev_kv)
+        if ttl is None:
+            return await self._run(operation)
+        if lease != 0:
+            raise ValueError("`ttl` grants a new lease; pass either `ttl` or `lease`")
+        grant = pb.LeaseGrantRequest(TTL=_whole_seconds(ttl))
+        deadline = self._caller.deadline(self._timeout)
+        # A grant may be repeated, because a lease without keys expires unnoticed.
+        operation.request.lease = (await self._send(rpcs.LEASE_GRANT, grant, repeatable=True)).ID
+        left = None if deadline is None else deadline - time.monotonic()
+        return operation.parse(await self._send(rpcs.PUT, operation.request, timeout=left))
+
     @sync_or_async_iterator
-    async def pages(
+    def pages(
         self,
         keys: Keys,
         *,
@@ -47,13 +83,15 @@ class KvCalls(Calls):
         Raises:
             CompactedError: the revision was compacted before the end.
         """
-        async for kv in self._pages(
+        bounds(keys)  # wrong arguments fail here, not in the loop that reads the result
+        if page_size < 0:
+            raise ValueError(f"`page_size` is a number of keys, not {page_size}")
+        return self._pages(
             keys, page_size=page_size, revision=revision, serializable=serializable, keys_only=keys_only
-        ):
-            yield kv
+        )
 
     @sync_or_async_iterator
-    async def stream(
+    def stream(
         self, keys: Keys, *, revision: int = 0, serializable: bool = False, keys_only: bool = False
     ) -> AsyncIterator[KeyValue]:
         """Iterate over a range in key order, as it was at one revision, with one streamed response.
@@ -64,6 +102,9 @@ class KvCalls(Calls):
         request = pb.RangeRequest(
             key=key, range_end=range_end, revision=revision, serializable=serializable, keys_only=keys_only
         )
+        return self._stream_range(keys, request)
+
+    async def _stream_range(self, keys: Keys, request: pb.RangeRequest) -> AsyncIterator[KeyValue]:
         try:
             async for response in self._receive(rpcs.RANGE_STREAM, request):
                 for message in response.range_response.kvs:
@@ -74,9 +115,9 @@ class KvCalls(Calls):
             pages = self._pages(
                 keys,
                 page_size=PAGE_KEYS,
-                revision=revision,
-                serializable=serializable,
-                keys_only=keys_only,
+                revision=request.revision,
+                serializable=request.serializable,
+                keys_only=request.keys_only,
             )
             async for kv in pages:
                 yield kv
@@ -102,3 +143,12 @@ class KvCalls(Calls):
                 return
             revision = revision or page.header.revision
             start = page.kvs[-1].key + b"\0"
+
+
+def _whole_seconds(ttl: object) -> int:
+    """Return the time to live of a key. Raises TypeError and ValueError."""
+    if isinstance(ttl, bool) or not isinstance(ttl, int | float):
+        raise TypeError(f"`ttl` is a whole number of seconds, not {ttl!r}")
+    if ttl < 1 or ttl % 1:
+        raise ValueError(f"`ttl` is a whole number of seconds from 1 on, not {ttl!r}")
+    return int(ttl)

@@ -7,6 +7,7 @@ True
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, Protocol, TypeVar
 
@@ -28,7 +29,7 @@ from etcdpy.client.results import (
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable
 
 T = TypeVar("T", covariant=True)
 SortBy = Literal["key", "version", "create", "mod", "value"]
@@ -40,6 +41,8 @@ _SORT_TARGETS: Final[dict[SortBy, pb.RangeRequest.SortTarget]] = {
     "mod": pb.RangeRequest.MOD,
     "value": pb.RangeRequest.VALUE,
 }
+# These would be taken for lists of operations. An empty result, as of `client.get`, would even be accepted.
+_ITERABLE_MISTAKES: Final = (str, bytes, GetResult, TxnResult)
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +99,8 @@ def get(
         FutureRevision: the revision does not exist yet.
     """
     key, range_end = bounds(keys)
+    if sort_by and sort_by not in _SORT_TARGETS:
+        raise ValueError(f"`sort_by` is one of {', '.join(_SORT_TARGETS)}, not {sort_by!r}")
     is_sorted = sort_by is not None or descending
     order = pb.RangeRequest.DESCEND if descending else pb.RangeRequest.ASCEND
     request = pb.RangeRequest(
@@ -165,10 +170,10 @@ def txn(
         then, otherwise: operations of this module; they can be transactions as well.
     """
     request = pb.TxnRequest()
-    request.compare.extend(one.message for one in ([when] if isinstance(when, Compare) else when))
+    request.compare.extend(one.message for one in _as_list(when, Compare, "conditions of `compare`"))
     operations: list[KeyOperation[object]] = []
     for branch, into in ((then, request.success), (otherwise, request.failure)):
-        for operation in [branch] if isinstance(branch, KeyOperation) else branch:
+        for operation in _as_list(branch, KeyOperation, "`op.get`, `op.put`, `op.delete` and `op.txn`"):
             operations.append(operation)
             into.append(_request_op(operation))
     writes = any(operation.writes for operation in operations)
@@ -197,7 +202,21 @@ class SupportsLease(Protocol):
 
 def lease_id(lease: SupportsLease | int) -> int:
     """Return the id of a lease that was given as an id or as an object."""
-    return lease if isinstance(lease, int) else lease.id
+    found = getattr(lease, "id", lease)
+    if not isinstance(found, int):
+        raise TypeError(f"a lease is a `Lease` or its id as an int, not {lease!r}")
+    return found
+
+
+def _as_list(given: object, kind: type[T], expected: str) -> list[T]:
+    """Return one part of a transaction, or several, as a list. Raises TypeError for parts of another kind."""
+    parts: list[Any] = (
+        list(given) if isinstance(given, Iterable) and not isinstance(given, _ITERABLE_MISTAKES) else [given]
+    )
+    for part in parts:
+        if not isinstance(part, kind):
+            raise TypeError(f"a transaction takes {expected} here, not {type(part).__name__}")
+    return parts
 
 
 def _request_op(operation: KeyOperation[object]) -> pb.RequestOp:

@@ -140,3 +140,11 @@ def test_derived_clients_have_their_own_timeout_and_endpoint(client: Client) -> 
     assert client.within(None).get("key").count == 0
     assert client.at(client.endpoints[0]).status().version
     assert client.run(op.get("key")).kv is None
+
+
+def test_put_with_ttl_gives_each_key_a_lease_of_its_own(client: Client) -> None:
+    client.put("a", "1", ttl=30)
+    previous = client.put("a", "2", ttl=60, prev_kv=True).prev_kv
+    client.namespace("app/").put("b", "3", ttl=60)
+    leases = [client.time_to_live(kv.lease, keys=True) for kv in [previous, *client.get(prefix(""))]]
+    assert [(one.granted_ttl, one.keys) for one in leases] == [(30, []), (60, [b"a"]), (60, [b"app/b"])]
