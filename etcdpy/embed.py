@@ -72,9 +72,9 @@ if TYPE_CHECKING:
 
     from etcdpy.cluster.bootstrap import Cluster
     from etcdpy.metrics import Family
-    from etcdpy.peer.srv_discovery import SrvResolver
     from etcdpy.peer.tls import PeerTls
     from etcdpy.rpc.port.listeners import Listeners
+    from etcdpy.srv_records import SrvResolver
     from etcdpy.tracing.tracing import Tracing
 
 SWITCH_INTERVAL_S = 0.000_5

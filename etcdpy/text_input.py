@@ -10,6 +10,8 @@ from typing import Final
 BOM: Final = "\ufeff"
 # Opening and closing quotes. Word processors and chat programs insert the curved ones.
 QUOTES: Final = {'"': '"', "'": "'", "\u201c": "\u201d", "\u2018": "\u2019"}
+_TRUE: Final = ("1", "t", "T", "TRUE", "true", "True")
+_FALSE: Final = ("0", "f", "F", "FALSE", "false", "False")
 # Notepad and `>` in Windows PowerShell write UTF-16. Without a mark, it shows in the zero bytes of ASCII.
 _WIDE_ENCODINGS: Final = (
     (re.escape(codecs.BOM_UTF32_LE) + b"|" + re.escape(codecs.BOM_UTF32_BE), "utf-32"),
@@ -54,6 +56,13 @@ def unwrap(text: str) -> str:
     closing = QUOTES.get(text[:1])
     is_quoted = closing is not None and len(text) > 1 and text.find(closing, 1) == len(text) - 1
     return text[1:-1].strip() if is_quoted else text
+
+
+def parse_bool(text: str) -> bool:
+    """Convert a text as Go's `strconv.ParseBool` does. Raises ValueError with its message."""
+    if text not in _TRUE + _FALSE:
+        raise ValueError(f'strconv.ParseBool: parsing "{text}": invalid syntax')
+    return text in _TRUE
 
 
 def split_list(text: str) -> tuple[str, ...]:

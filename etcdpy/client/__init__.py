@@ -71,6 +71,7 @@ if TYPE_CHECKING:
     from etcdpy.client.settings import BadEndpoint as BadEndpoint
     from etcdpy.client.settings import Settings as Settings
     from etcdpy.client.settings import Tls as Tls
+    from etcdpy.client.srv import srv_endpoints as srv_endpoints
     from etcdpy.client.transaction import AsyncTransaction as AsyncTransaction
     from etcdpy.client.transaction import Transaction as Transaction
     from etcdpy.client.watch import AsyncWatch as AsyncWatch
@@ -91,6 +92,7 @@ _NAMES: Final = {
     "lease": "AsyncLease Lease TimeToLive",
     "lock": "AsyncLock Lock",
     "settings": "BadEndpoint Settings Tls",
+    "srv": "srv_endpoints",
     "transaction": "AsyncTransaction Transaction",
     "results": "Batch DeleteResult Event GetResult Header KeyValue PutResult TxnResult",
     "watch": "AsyncWatch Watch",

@@ -111,6 +111,7 @@ class AsyncTransport:
     """Holds one `grpc.aio` channel per endpoint, opened on first use."""
 
     def __init__(self, settings: Settings) -> None:
+        self.on_channel: Callable[[], None] | None = None
         self._settings = settings
         self._routes = Routes(settings)
         self._retired: list[grpc.aio.Channel] = []
@@ -182,6 +183,9 @@ class AsyncTransport:
     ) -> AsyncStream[Request, Response]:
         method = await self._method(endpoint, rpc, "stream_stream")
         return AsyncStream(method, metadata, timeout, partial(self._examine, endpoint))
+
+    def retire(self, endpoint: Endpoint) -> None:
+        self._routes.mark_outdated(endpoint)
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -295,4 +299,6 @@ class AsyncTransport:
             else:
                 channel = grpc.aio.secure_channel(target, credentials, options)
             self._channels[endpoint] = channel
+            if self.on_channel is not None:
+                self.on_channel()
         return channel

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, ParamSpec, TypeVar
 
 from etcdpy.client.caller import DEFAULT, Caller, Timeout
 from etcdpy.client.keys import Key, as_bytes
+from etcdpy.client.settings import check_seconds
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 
 if TYPE_CHECKING:
@@ -39,6 +40,7 @@ class Calls:
 
     def within(self, timeout: float | None) -> Self:
         """Return a copy of this client with another timeout per call, in seconds; None for no limit."""
+        check_seconds("timeout", timeout)
         view = copy.copy(self)
         view._timeout = timeout
         return view

@@ -16,6 +16,7 @@ import grpc
 from etcdpy.client import rpcs
 from etcdpy.client.errors import (
     TEXT_AUTH_NOT_ENABLED,
+    AuthFailed,
     Cancelled,
     Closed,
     DeadlineExceeded,
@@ -80,6 +81,7 @@ class Caller:
         self._shared = _SharedState()
         self.on_failure: Callable[[Endpoint], None] | None = None
         self._endpoints = [Endpoint.parse(text) for text in settings.endpoints]
+        self._endpoints_lock = transport.new_lock()
         self._metadata: Metadata = ()
         self._token_cache = TokenCache(transport, self._authenticate)
 
@@ -129,15 +131,27 @@ class Caller:
         """Switch to the next endpoint, unless another call has switched already."""
         if self.on_failure is not None:
             self.on_failure(failed)
-        if self.current_endpoint is failed:
-            self._endpoints.append(self._endpoints.pop(0))
+        with self._endpoints_lock:
+            if self.current_endpoint is failed:
+                self._endpoints[:] = [*self._endpoints[1:], failed]
 
     def set_endpoints(self, endpoints: Iterable[str]) -> None:
         """Replace all endpoints. Raises BadEndpoint."""
         parsed = [Endpoint.parse(text) for text in endpoints]
         if not parsed:
             raise BadEndpoint("a client needs an endpoint")
-        self._endpoints[:] = parsed
+        with self._endpoints_lock:
+            self._endpoints[:] = parsed
+
+    def add_endpoint(self, endpoint: Endpoint) -> None:
+        """Add an endpoint, to be used after all others."""
+        with self._endpoints_lock:
+            self._endpoints.append(endpoint)
+
+    def remove_endpoint(self, endpoint: Endpoint) -> None:
+        """Remove an endpoint, unless it is the only one."""
+        with self._endpoints_lock:
+            self._endpoints[:] = [one for one in self._endpoints if one != endpoint] or [endpoint]
 
     def find_endpoint(self, text: str) -> Endpoint:
         """Return the endpoint with this text, which need not be one of the client's. Raises BadEndpoint."""
@@ -333,10 +347,18 @@ class Caller:
         return "" if self.settings.user is None else await self._token_cache.get(deadline)
 
     async def _authenticate(self, deadline: float | None) -> str:
-        assert self.settings.user is not None, "there is no user"
-        assert self.settings.password is not None, "Settings require both or none"
+        password, second = self.settings.password, self.settings.second_password
+        assert password is not None, "there is no user"
+        try:
+            return await self._log_in(password, deadline)
+        except AuthFailed:
+            if not second or second == password:
+                raise
+        return await self._log_in(second, deadline)
+
+    async def _log_in(self, password: str, deadline: float | None) -> str:
         left = None if deadline is None else max(deadline - time.monotonic(), 0.0)
-        request = pb.AuthenticateRequest(name=self.settings.user, password=self.settings.password)
+        request = pb.AuthenticateRequest(name=self.settings.user, password=password)
         try:
             return (await self.call(rpcs.AUTHENTICATE, request, timeout=left)).token
         except EtcdError as error:

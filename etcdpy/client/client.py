@@ -36,10 +36,33 @@ _TIMEOUT_S: Final = 10.0
 class AllCalls(KvCalls, QueueCalls, AuthCalls, ClusterCalls):
     """All API groups on one `Caller`."""
 
+    @classmethod
+    def from_env(cls, **settings: Any) -> Self:
+        """Return a client that is configured by etcdctl's variables, such as `ETCDCTL_ENDPOINTS`.
+
+        It reads the files of TLS and, with `ETCDCTL_DISCOVERY_SRV`, asks DNS before it returns.
+
+        Args:
+            settings: attributes of `Settings`, which take precedence over the variables.
+
+        Raises:
+            ValueError: a variable has an invalid value, or the user has no password.
+            OSError: a file of TLS cannot be used.
+            Unavailable: DNS has no SRV records for the domain.
+        """
+        from etcdpy.client.environment import read_settings
+
+        create: Callable[..., Self] = cls
+        return create(settings=read_settings(settings))
+
     def _bind(self, caller: Caller) -> None:
         self._caller = caller
         self._watch_stream = WatchStream(caller)
         self._lease_stream = LeaseStream(caller)
+        if caller.settings.follow_members is not None:
+            from etcdpy.client.member_follower import MemberFollower
+
+            caller.transport.on_channel = MemberFollower(caller, caller.settings.follow_members).start
 
     def _close_streams(self) -> None:
         self._caller.is_closed = True

@@ -103,6 +103,12 @@ class Routes:
             outdated, self._outdated = self._outdated, set()
             return outdated
 
+    def mark_outdated(self, endpoint: Endpoint) -> None:
+        """Have the next call retire the channel of an endpoint."""
+        with self._lock:
+            self._outdated.add(endpoint)
+            self.check_at = 0.0
+
     def note_failure(self, endpoint: Endpoint, error: grpc.RpcError) -> bool:
         """Record a failed call, and return whether `open_tunnel` should be tried."""
         if endpoint not in self._direct or endpoint in self._tunnels:

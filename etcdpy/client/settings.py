@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 import ssl
 from dataclasses import dataclass, field, replace
@@ -82,6 +83,7 @@ class Settings:
         endpoints: `host:port`, `http://…`, `https://…`, `unix:///path` or `unixs:///path`. They are tried in
             this order; one that works is used until it fails.
         user, password: for clusters with authentication; both or none.
+        second_password: tried if the cluster refuses `password`, for example while that is being changed.
         token: a token obtained elsewhere, used instead of user and password. The client cannot renew it.
         tls: used for `https` and `unixs`, and for endpoints without a scheme.
         timeout: for calls without a timeout of their own, over all attempts; None for no limit.
@@ -92,11 +94,14 @@ class Settings:
         require_leader: watches and lease renewals leave a member that has lost its leader.
         max_message_bytes: the largest response to accept; -1 for no limit.
         max_request_bytes: the largest request to send; -1 for no limit.
+        follow_members: read the member list at this interval, and add the members' client URLs to the
+            endpoints. The given endpoints stay. A URL is added once it has answered for the same cluster.
     """
 
     endpoints: tuple[str, ...] = (DEFAULT_ENDPOINT,)
     user: str | None = None
     password: str | None = field(default=None, repr=False)
+    second_password: str | None = field(default=None, repr=False)
     token: str | None = field(default=None, repr=False)
     tls: Tls | None = None
     timeout: float | None = 10.0
@@ -107,6 +112,7 @@ class Settings:
     require_leader: bool = True
     max_message_bytes: int = -1
     max_request_bytes: int = -1
+    follow_members: float | None = None
 
     def __post_init__(self) -> None:
         given: str | Iterable[str] = self.endpoints
@@ -118,6 +124,13 @@ class Settings:
             raise ValueError("a user needs a password, and a password its user")
         for text in self.endpoints:
             Endpoint.parse(text)
+        tls: object = self.tls
+        if not isinstance(tls, Tls | None):
+            raise TypeError(f"`tls` is a `Tls`, such as `Tls(ca='ca.pem')`, not {type(tls).__name__}")
+        for name in ("timeout", "dial_timeout", "keepalive_time", "keepalive_timeout", "follow_members"):
+            check_seconds(name, getattr(self, name))
+        if self.follow_members is not None and not 0 < self.follow_members < math.inf:
+            raise ValueError(f"`follow_members` is a positive number of seconds, not {self.follow_members}")
 
     def channel_options(self, endpoint: Endpoint) -> list[Option]:
         """Return the options for a grpcio channel."""
@@ -228,6 +241,12 @@ def parse_endpoints(text: str | Iterable[str]) -> tuple[str, ...]:
     if isinstance(text, str):
         return split_list(text)
     return tuple(endpoint for one in text if (endpoint := unwrap(one)))
+
+
+def check_seconds(name: str, seconds: object) -> None:
+    """Raise TypeError unless an argument is a number of seconds or None."""
+    if isinstance(seconds, bool) or not (seconds is None or hasattr(seconds, "__float__")):
+        raise TypeError(f"`{name}` is a number of seconds, not {seconds!r}")
 
 
 def _split_scheme(text: str) -> tuple[str, str]:

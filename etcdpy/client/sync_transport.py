@@ -84,6 +84,7 @@ class SyncTransport:
     """Holds one grpcio channel per endpoint, opened on first use. Safe for concurrent use by threads."""
 
     def __init__(self, settings: Settings) -> None:
+        self.on_channel: Callable[[], None] | None = None
         self._settings = settings
         self._routes = Routes(settings)
         self._retired: list[grpc.Channel] = []
@@ -149,6 +150,9 @@ class SyncTransport:
     ) -> SyncStream[Request, Response]:
         method = self._method(endpoint, rpc, "stream_stream")
         return SyncStream(method, metadata, timeout, partial(self._examine, endpoint))
+
+    def retire(self, endpoint: Endpoint) -> None:
+        self._routes.mark_outdated(endpoint)
 
     async def sleep(self, seconds: float) -> None:
         self._closing.wait(seconds)
@@ -255,4 +259,6 @@ class SyncTransport:
                 else:
                     channel = grpc.secure_channel(target, credentials, options)
                 self._channels[endpoint] = channel
+                if self.on_channel is not None:
+                    self.on_channel()
             return channel

@@ -59,6 +59,9 @@ class Condition(Protocol):
 class Transport(Protocol):
     """Makes each call once, at a given endpoint. Failures are raised as `grpc.RpcError`."""
 
+    on_channel: Callable[[], None] | None
+    """Called when a channel was opened; so also at the first call after a fork."""
+
     async def send(
         self,
         endpoint: Endpoint,
@@ -89,6 +92,10 @@ class Transport(Protocol):
         timeout: float | None = None,
     ) -> Stream[Request, Response]:
         """Open a bidirectional stream."""
+        ...
+
+    def retire(self, endpoint: Endpoint) -> None:
+        """Stop dialing an endpoint that is no longer in use. Its running calls go on."""
         ...
 
     async def sleep(self, seconds: float) -> None: ...

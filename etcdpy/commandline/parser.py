@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.commandline.go_text import parse_int, parse_uint
 from etcdpy.durations import parse_duration
-from etcdpy.text_input import split_list
+from etcdpy.text_input import parse_bool, split_list
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -31,8 +31,6 @@ __all__ = [
     "parse_flags",
 ]
 
-TRUE: Final = frozenset(("1", "t", "T", "TRUE", "true", "True"))
-FALSE: Final = frozenset(("0", "f", "F", "FALSE", "false", "False"))
 SUGGESTION_DISTANCE_MAX: Final = 2
 
 
@@ -80,9 +78,7 @@ class Flag:
         """Convert the text of the flag to its value. Raises ValueError with the message of Go's parser."""
         match self.default:
             case bool():
-                if text not in TRUE | FALSE:
-                    raise ValueError(f'strconv.ParseBool: parsing "{text}": invalid syntax')
-                return text in TRUE
+                return parse_bool(text)
             case int():
                 return parse_uint(text, 0) if self.unsigned else parse_int(text, 0)
             case Seconds():

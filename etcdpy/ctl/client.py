@@ -10,10 +10,19 @@ from __future__ import annotations
 import os
 import re
 import sys
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from etcdpy.client.etcdctl_settings import (
+    KEEPALIVE_TIME_S_MIN,
+    VARIABLE_PREFIX,
+    TlsOptions,
+    plain_password,
+    split_user,
+    variable_name,
+    variable_value,
+)
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, EXIT_ERROR, CommandError
 from etcdpy.commandline.parser import Options, Seconds
 from etcdpy.ctl import flags
@@ -23,7 +32,7 @@ from etcdpy.ctl.printer import Printer, write
 from etcdpy.ctl.standard_input import read_line
 from etcdpy.durations import duration_text
 from etcdpy.redaction import hide_in_setting, looks_secret
-from etcdpy.text_input import BOM, QUOTES, as_argument, unwrap
+from etcdpy.text_input import BOM, as_argument
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -40,7 +49,6 @@ if TYPE_CHECKING:
     Request = TypeVar("Request", bound=Message)
     Response = TypeVar("Response", bound=Message)
 
-VARIABLE_PREFIX: Final = "ETCDCTL_"
 # `watch` reads these variables. There are no flags with these names.
 WATCH_VARIABLES: Final = ("ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END")
 # etcdctl ignores this variable.
@@ -55,47 +63,6 @@ TOO_LARGE: Final = re.compile(r"CLIENT: (Sent|Received) message larger than max 
 GO_CODES: Final = {"CANCELLED": "Canceled", "OK": "OK"}
 
 
-@dataclass(frozen=True, slots=True)
-class TlsOptions:
-    """The command-line options about TLS: client certificate, trusted CAs and verification."""
-
-    cert: str = ""
-    key: str = ""
-    cacert: str = ""
-    server_name: str = ""
-    insecure_transport: bool = True
-    skip_verify: bool = False
-
-    def load(self) -> Tls | None:
-        """Read the files and return the client's TLS settings, or None for plain TCP. Raises CommandError."""
-        from etcdpy.client.settings import Tls
-
-        if bool(self.cert) != bool(self.key):
-            text = f"KeyFile and CertFile must both be present[key: {self.key}, cert: {self.cert}]"
-            raise CommandError(text, EXIT_BAD_ARGUMENTS)
-        paths = (self.cert, self.key, self.cacert)
-        if not any(paths) and self.insecure_transport and not self.server_name and not self.skip_verify:
-            return None
-        cert, key, ca = (_source(path) if path else None for path in paths)
-        tls = Tls(
-            ca=ca, cert=cert, key=key, server_name=self.server_name or None, verify=not self.skip_verify
-        )
-        try:
-            tls.load()
-        except OSError as error:
-            raise CommandError(str(error), EXIT_BAD_ARGUMENTS) from error
-        return tls
-
-
-def _source(path: str) -> str | bytes:
-    """Return the path of a file, so that renewals are noticed, or the content of a pipe."""
-    try:
-        with open(path, "rb") as file:
-            return path if file.seekable() else file.read()
-    except OSError as error:
-        raise CommandError(f"open {path}: {(error.strerror or '').lower()}", EXIT_BAD_ARGUMENTS) from error
-
-
 class CommandClient:
     """A connection to the cluster with the settings of the command line.
 
@@ -107,48 +74,25 @@ class CommandClient:
     """
 
     def __init__(self, options: Options, settings: Settings, printer: Printer) -> None:
+        from etcdpy.client.caller import Caller
         from etcdpy.client.sync_transport import SyncTransport
 
         self.options = options
         self.settings = settings
         self.printer = printer
         self.transport: SyncTransport = SyncTransport(settings)
-        self.caller: Caller = self._new_caller()
-
-    def _new_caller(self) -> Caller:
-        from etcdpy.client.caller import Caller
-
-        caller = Caller(self.settings, self.transport)
-        caller.on_failure = partial(note_failure, self.settings)
-        return caller
+        self.caller: Caller = Caller(settings, self.transport)
+        self.caller.on_failure = partial(note_failure, settings)
 
     def authenticate(self) -> None:
         """Fetch an auth token if a user is set. A failure has an exit code of its own, as in etcdctl."""
         from etcdpy.client.errors import EtcdError
-
-        try:
-            self._fetch_token()
-        except EtcdError as error:
-            raise CommandError(go_error_text(error), EXIT_BAD_CONNECTION) from error
-
-    def _fetch_token(self) -> None:
-        """Try the password as it was given, then without what a file may have added to it.
-
-        The stored password may have been read from the same file, with the additions.
-        """
-        from etcdpy.client.errors import AuthFailed
         from etcdpy.client.sync_async import run_sync
 
         try:
             run_sync(self.caller.token(self.caller.deadline(self.settings.dial_timeout)))
-        except AuthFailed:
-            given = self.settings.password or ""
-            plain = plain_password(given)
-            if plain in (given, ""):
-                raise
-            self.settings = replace(self.settings, password=plain)
-            self.caller = self._new_caller()
-            self._fetch_token()
+        except EtcdError as error:
+            raise CommandError(go_error_text(error), EXIT_BAD_CONNECTION) from error
 
     @property
     def command_timeout(self) -> float:
@@ -256,12 +200,12 @@ def create_client(
             endpoints=endpoints,
             user=user[0] if user else None,
             password=user[1] if user else None,
+            second_password=plain_password(user[1]) if user else None,
             token=token or None,
-            tls=tls.load(),
+            tls=load_tls(tls),
             timeout=options.seconds("command-timeout"),
             dial_timeout=options.seconds("dial-timeout"),
-            # As in etcd's client: servers close connections that ping more often.
-            keepalive_time=max(options.seconds("keepalive-time"), 10.0),
+            keepalive_time=max(options.seconds("keepalive-time"), KEEPALIVE_TIME_S_MIN),
             keepalive_timeout=options.seconds("keepalive-timeout"),
             max_request_bytes=sent if sent > 0 else REQUEST_BYTES_MAX,
             max_message_bytes=received if received > 0 else RESPONSE_BYTES_MAX,
@@ -292,7 +236,7 @@ def apply_environment(options: Options) -> Options:
             advice = "(either unset environment variable or disable flag))"
             log_line("fatal", reason + advice, environment_variable=variable)
             raise CommandError("", EXIT_ERROR)
-        elif text := _variable_value(flag.name, text):
+        elif text := variable_value(flag.name, text):
             try:
                 values[flag.name] = flag.parse(text)
             except ValueError as error:  # etcdctl also ignores the variable
@@ -301,17 +245,6 @@ def apply_environment(options: Options) -> Options:
     if merged.is_set("debug"):
         _log_flags(values)
     return merged
-
-
-def _variable_value(flag: str, text: str) -> str:
-    """Remove the CR and the quotes of an environment file. A password is first tried with them."""
-    ends_with_password = flag == "password" or (flag == "user" and ":" in text and text[0] not in QUOTES)
-    return text if ends_with_password and text != "\r" else unwrap(text)
-
-
-def variable_name(flag: str) -> str:
-    """Return the environment variable of a flag: `ETCDCTL_DIAL_TIMEOUT` for `dial-timeout`."""
-    return VARIABLE_PREFIX + flag.upper().replace("-", "_")
 
 
 def _log_flags(values: Mapping[str, Value]) -> None:
@@ -332,25 +265,31 @@ def _log_flags(values: Mapping[str, Value]) -> None:
 
 
 def read_endpoints(options: Options) -> tuple[str, ...]:
-    """Return the endpoints that DNS lists for `--discovery-srv`, or those of `--endpoints`."""
+    """Return the endpoints that DNS lists for `--discovery-srv`, or those of `--endpoints`.
+
+    Raises CommandError.
+    """
     domain = options.text("discovery-srv")
-    discovered = _discover(domain, options) if domain else ()
-    return discovered or options.texts("endpoints")
+    if not domain:
+        return options.texts("endpoints")
+    from etcdpy.client.errors import Unavailable
+    from etcdpy.client.srv import find_urls
 
-
-def _discover(domain: str, options: Options) -> tuple[str, ...]:
-    """Look up the SRV records of the cluster's client endpoints. Raises CommandError."""
-    import asyncio
-
-    from etcdpy.peer.srv_discovery import DnsResolver, LookupFailed, find_client_endpoints
-
-    suffix = options.text("discovery-srv-name")
     try:
-        found = asyncio.run(find_client_endpoints(domain, suffix, DnsResolver()))
-    except LookupFailed as error:
-        raise CommandError(str(error), EXIT_ERROR) from error
-    accepts_http = options.is_set("insecure-discovery")
-    return tuple(url for url, _ in found if accepts_http or url.startswith("https:"))
+        found = find_urls(
+            domain, options.text("discovery-srv-name"), not options.is_set("insecure-discovery")
+        )
+    except Unavailable as error:
+        raise CommandError(error.text, EXIT_ERROR) from error
+    return found or options.texts("endpoints")
+
+
+def load_tls(options: TlsOptions) -> Tls | None:
+    """Read the files and return the client's TLS settings, or None for plain TCP. Raises CommandError."""
+    try:
+        return options.load()
+    except (OSError, ValueError) as error:
+        raise CommandError(str(error), EXIT_BAD_ARGUMENTS) from error
 
 
 def read_tls_options(options: Options) -> TlsOptions:
@@ -378,15 +317,8 @@ def read_credentials(
     name = options.text(user)
     if not name:
         return None
-    if options.text(password):
-        return name, options.text(password)
-    name, colon, rest = name.partition(":")
-    return name, rest if colon else read_password("Password: ", keep_mark=True)
-
-
-def plain_password(given: str) -> str:
-    """Return a password without the quotes, the byte order mark or the line end of a file."""
-    return unwrap(given) if given[:1] in QUOTES else given.removeprefix(BOM).rstrip("\r\n")
+    name, given = split_user(name, options.text(password))
+    return name, read_password("Password: ", keep_mark=True) if given is None else given
 
 
 def read_password(prompt: str, *, keep_mark: bool = False) -> str:

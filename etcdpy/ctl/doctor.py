@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
-from etcdpy.ctl.client import open_client, plain_password
+from etcdpy.ctl.client import open_client
 from etcdpy.ctl.doctor_text import report_text
 from etcdpy.ctl.printer import Output, write
 from etcdpy.doctor.gathering import gather
@@ -35,7 +35,7 @@ def doctor(arguments: Sequence[str], options: Options) -> None:
         raise CommandError(f"{printer.format} not supported as output format", EXIT_BAD_FEATURE)
     if client.command_timeout <= 0 or settings.dial_timeout <= 0:
         raise CommandError("doctor needs a positive --command-timeout and --dial-timeout", EXIT_BAD_ARGUMENTS)
-    access = Access(settings, second_password=plain_password(settings.password or ""))
+    access = Access(settings)
     if options.is_set("hash"):
         access = replace(access, hash_timeout_s=max(client.command_timeout, HASH_TIMEOUT_S_MIN))
     report = judge(gather(access))

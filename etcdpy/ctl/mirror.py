@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_COMPACTED, EtcdError
+from etcdpy.client.etcdctl_settings import TlsOptions
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
-from etcdpy.ctl.client import TlsOptions, create_client, go_error_text, open_client, read_credentials
+from etcdpy.ctl.client import create_client, go_error_text, open_client, read_credentials
 from etcdpy.ctl.key_ranges import prefix_end
 from etcdpy.ctl.printer import write
 from etcdpy.ctl.streams import ResumingWatch

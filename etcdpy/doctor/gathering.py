@@ -154,7 +154,7 @@ class _Examination:
         """Get a token, and with it the statuses. The password is sent only to the given endpoints."""
         settings = replace(self._access.settings, endpoints=tuple(one.contact.url for one in connected))
         try:
-            self._token = _fetch_token(settings, self._access.second_password)
+            self._token = _fetch_token(settings)
         except AuthFailed:
             return Failure(Cause.LOGIN_REFUSED, "wrong name or password")
         except (DeadlineExceeded, Unavailable) as error:
@@ -240,16 +240,11 @@ def _connect(source: Source) -> _Visit:
     return _Visit(None if contact.failure else source, contact)
 
 
-def _fetch_token(settings: Settings, second_password: str) -> str:
+def _fetch_token(settings: Settings) -> str:
     """Return the given token, or that of the user; an empty one without either. Raises EtcdError."""
     with closing(SyncTransport(settings)) as transport:
         caller = Caller(settings, transport)
-        try:
-            return run_sync(caller.token(caller.deadline(settings.timeout)))
-        except AuthFailed:
-            if second_password in ("", settings.password):
-                raise
-    return _fetch_token(replace(settings, password=second_password), "")
+        return run_sync(caller.token(caller.deadline(settings.timeout)))
 
 
 def _wrong_url(url: str, detail: str) -> _Visit:

@@ -72,7 +72,6 @@ class Access:
 
     Attributes:
         settings: the given endpoints, TLS, the user or token, and the time limit of each step.
-        second_password: tried if the cluster refuses the one in `settings`.
         uses_certificate_user: whether calls have the rights of the name in the client's certificate.
         hash_timeout_s: the time limit for hashes; None leaves them out.
         ports: earlier handshakes without a certificate, by URL. A member logs each one that it refuses, so
@@ -80,7 +79,6 @@ class Access:
     """
 
     settings: Settings
-    second_password: str = field(default="", repr=False)
     uses_certificate_user: bool = True
     hash_timeout_s: float | None = None
     ports: dict[str, Port | None] = field(default_factory=dict)

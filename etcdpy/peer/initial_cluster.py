@@ -34,8 +34,9 @@ from etcdpy.http1.client import HttpClient
 from etcdpy.peer.calls import fetch_version_fields, parse_version
 from etcdpy.peer.discovery import find_by_discovery
 from etcdpy.peer.headers import CLUSTER_ID, parse_id
-from etcdpy.peer.srv_discovery import DnsResolver, find_by_srv
+from etcdpy.peer.srv_discovery import find_by_srv
 from etcdpy.proto.version import ETCD_VERSION
+from etcdpy.srv_records import DnsResolver
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -43,8 +44,8 @@ if TYPE_CHECKING:
     from etcdpy.cluster import Member
     from etcdpy.config.settings import Config
     from etcdpy.logs.logger import Logger
-    from etcdpy.peer.srv_discovery import SrvResolver
     from etcdpy.peer.tls import PeerTls
+    from etcdpy.srv_records import SrvResolver
 
 NEW_CLUSTER_TIMEOUT_S = 1.0
 JOIN_TIMEOUT_S = 10.0

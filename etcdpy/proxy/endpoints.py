@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.commandline.errors import CommandError
 from etcdpy.commandline.parser import Flag
 from etcdpy.logs.logger import error_text
-from etcdpy.peer.srv_discovery import DnsResolver, LookupFailed, find_client_endpoints
+from etcdpy.srv_records import DnsResolver, LookupFailed, find_client_endpoints
 from etcdpy.tls.contexts import ReloadingContext
 from etcdpy.tls.settings import Setup
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from etcdpy.commandline.parser import Options
     from etcdpy.logs.logger import Logger
-    from etcdpy.peer.srv_discovery import SrvResolver
+    from etcdpy.srv_records import SrvResolver
 
 # The flags that `find_endpoints` reads.
 FLAGS: Final = (

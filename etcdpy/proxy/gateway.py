@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from etcdpy.commandline.parser import Options
     from etcdpy.logs.logger import Logger
-    from etcdpy.peer.srv_discovery import SrvResolver
+    from etcdpy.srv_records import SrvResolver
 
 # The delay for `--retry-delay=0`, as in etcd.
 RETRY_DELAY_DEFAULT_S: Final = 300.0

@@ -16,7 +16,9 @@ from etcdpy.client import (
     ResourceExhausted,
     Settings,
     Tls,
+    compare,
     errors,
+    op,
 )
 from etcdpy.client.settings import Endpoint
 from etcdpy.config.settings import Config
@@ -86,3 +88,34 @@ def test_only_a_write_whose_response_is_too_large_may_have_been_applied(shared_s
         client.put("k", bytes(3000))
     assert (response.value.maybe_applied, request.value.maybe_applied) == (True, False)
     assert client.get("k").value == b"applied"
+
+
+@pytest.mark.parametrize(
+    ("call", "kind", "text"),
+    [
+        (lambda client: client.get(None), TypeError, "str or bytes, not NoneType"),
+        (lambda client: client.put("k", 5), TypeError, "str or bytes, not int"),
+        (lambda client: client.put("k", "v", lease="1f"), TypeError, "its id as an int, not '1f'"),
+        (lambda client: client.put("k", "v", ttl=0), ValueError, "from 1 on, not 0"),
+        (lambda client: client.put("k", "v", ttl=1.5), ValueError, "whole number of seconds"),
+        (lambda client: client.put("k", "v", ttl="30s"), TypeError, "whole number of seconds"),
+        (lambda client: client.put("k", "v", ttl=30, lease=7), ValueError, "either `ttl` or `lease`"),
+        (lambda client: client.put("k", "v", ttl=30, lease=None), ValueError, "either `ttl` or `lease`"),
+        (lambda client: client.get("k", sort_by="age"), ValueError, "one of key, version"),
+        (lambda client: client.pages(5), TypeError, "str or bytes, not int"),
+        (lambda client: client.pages("k", page_size=-1), ValueError, "`page_size`"),
+        (lambda client: client.stream(["a", "b"]), TypeError, "str or bytes, not list"),
+        (lambda client: client.txn(True), TypeError, "conditions of `compare` here, not bool"),
+        (lambda client: client.txn(then=[op.compact(1)]), TypeError, "`op.txn` here, not Operation"),
+        (lambda client: client.txn(then=client.get("missing")), TypeError, "not GetResult"),
+        (lambda client: client.txn(compare.version("k", ">=", 1)), ValueError, "not with '>='"),
+        (lambda client: client.within("5s"), TypeError, "number of seconds, not '5s'"),
+        (lambda client: Client(timeout="5"), TypeError, "`timeout` is a number of seconds"),
+        (lambda client: Client(tls=True), TypeError, "`tls` is a `Tls`"),
+    ],
+)
+def test_wrong_argument_fails_at_the_call_with_its_cause(shared_server, connect, call, kind, text):
+    client = connect(shared_server.endpoint)
+    with pytest.raises(kind, match=text):
+        call(client)
+    assert not client.leases()

@@ -10,7 +10,7 @@ import pytest
 from etcdpy import embed, wal
 from etcdpy.cluster.urls import Url
 from etcdpy.logs.logger import Logger
-from etcdpy.peer.srv_discovery import LookupFailed, SrvRecord
+from etcdpy.srv_records import LookupFailed, SrvRecord
 from tests.support.inprocess import configurations, leader_of, put, read, run
 from tests.support.waiting import wait_until
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from etcdpy.config.settings import Config
-    from etcdpy.peer.srv_discovery import Address
+    from etcdpy.srv_records import Address
 
 
 class FakeDns:

@@ -12,13 +12,14 @@ from etcdpy.cluster.urls import Url
 from etcdpy.config.settings import Config
 from etcdpy.logs.logger import Logger
 from etcdpy.peer.initial_cluster import find_cluster
-from etcdpy.peer.srv_discovery import LookupFailed, SrvRecord, find_by_srv
+from etcdpy.peer.srv_discovery import find_by_srv
+from etcdpy.srv_records import LookupFailed, SrvRecord
 from tests.support.dns_server import dns_server
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from etcdpy.peer.srv_discovery import Address
+    from etcdpy.srv_records import Address
 
 SSL, PLAIN = "_etcd-server-ssl._tcp.example.org", "_etcd-server._tcp.example.org"
 

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine
     from pathlib import Path
 
-    from etcdpy.peer.srv_discovery import SrvResolver
+    from etcdpy.srv_records import SrvResolver
     from tests.support.pki import Identity
     from tests.support.programs import Kind
 

@@ -11,12 +11,12 @@ import dns.message
 import dns.rcode
 import dns.rrset
 
-from etcdpy.peer.srv_discovery import DnsResolver
+from etcdpy.srv_records import DnsResolver
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from etcdpy.peer.srv_discovery import Address
+    from etcdpy.srv_records import Address
 
 
 class DnsServer(asyncio.DatagramProtocol):

@@ -12,10 +12,11 @@ from pathlib import Path
 import pytest
 
 from etcdpy.client import AsyncClient, Client, DeadlineExceeded, NotSent, Tls, Unavailable
+from etcdpy.client.etcdctl_settings import TlsOptions
 from etcdpy.client.routes import Routes
 from etcdpy.client.settings import Endpoint, Settings
 from etcdpy.commandline.errors import CommandError
-from etcdpy.ctl.client import TlsOptions
+from etcdpy.ctl.client import load_tls
 from etcdpy.tls.contexts import ReloadingContext
 from etcdpy.tls.files import read_certificates
 from etcdpy.tls.settings import Setup
@@ -236,7 +237,7 @@ def test_etcdpyctl_names_a_wrong_file_before_it_connects(tmp_path):
     cert, key, _ = issue().write(tmp_path / "one")
     other = issue().write(tmp_path / "other")[1]
     with pytest.raises(CommandError, match=f"key file {other} does not match"):
-        TlsOptions(cert=str(cert), key=str(other)).load()
+        load_tls(TlsOptions(cert=str(cert), key=str(other)))
     with pytest.raises(CommandError, match=f"CA file {key} contains a private key"):
-        TlsOptions(cacert=str(key)).load()
+        load_tls(TlsOptions(cacert=str(key)))
     assert TlsOptions(skip_verify=True).load() == Tls(verify=False)

@@ -1,0 +1,125 @@
+"""Reads the settings of a client from etcdctl's environment variables."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from etcdpy.client.etcdctl_settings import (
+    KEEPALIVE_TIME_S_MIN,
+    TlsOptions,
+    plain_password,
+    split_user,
+    variable_name,
+    variable_value,
+)
+from etcdpy.client.settings import Endpoint, Settings
+from etcdpy.durations import parse_duration
+from etcdpy.text_input import BOM, parse_bool, split_list
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from etcdpy.client.settings import Tls
+
+T = TypeVar("T")
+
+
+def _parse_timeout(text: str) -> float:
+    seconds = parse_duration(text)
+    if seconds <= 0:
+        raise ValueError(f"the duration {text} is not positive")
+    return seconds
+
+
+def _parse_limit(text: str) -> int:
+    """Return a limit in bytes. For etcdctl, 0 selects the default."""
+    limit = int(text, 0)
+    return limit if limit > 0 else -1
+
+
+# The settings that one flag determines: the flag, and the function that converts its text.
+_FLAGS: Final[dict[str, tuple[str, Callable[[str], object]]]] = {
+    "timeout": ("command-timeout", _parse_timeout),
+    "dial_timeout": ("dial-timeout", _parse_timeout),
+    "keepalive_time": ("keepalive-time", lambda text: max(parse_duration(text), KEEPALIVE_TIME_S_MIN)),
+    "keepalive_timeout": ("keepalive-timeout", parse_duration),
+    "max_request_bytes": ("max-request-bytes", _parse_limit),
+    "max_message_bytes": ("max-recv-bytes", _parse_limit),
+}
+
+
+def read_settings(given: Mapping[str, Any]) -> Settings:
+    """Return the settings with the given attributes, and with those of the variables for the rest.
+
+    Raises like `Client.from_env`.
+    """
+    found = _read_credentials(given)
+    for name, (flag, parse) in _FLAGS.items():
+        if name not in given and _text(flag):
+            found[name] = _parse(flag, parse, None)
+    if "tls" not in given:
+        found["tls"] = _read_tls()
+    if "endpoints" not in given and (endpoints := _read_endpoints()):
+        found["endpoints"] = endpoints
+    return Settings(**{**found, **given})
+
+
+def _read_credentials(given: Mapping[str, Any]) -> dict[str, Any]:
+    if given.get("token") or ("user" in given and (given["user"] is None or "password" in given)):
+        return {}
+    token = _text("auth-jwt-token")
+    if token and not given.keys() & {"user", "password", "token"}:
+        return {"token": token}
+    if "user" in given:
+        user, password = given["user"], _text("password") or None
+    else:
+        user, password = split_user(_text("user"), _text("password"))
+    if not user:
+        return {}
+    if "password" in given:
+        return {"user": user}
+    if password is None:
+        raise ValueError(f"the user {user!r} has no password; set {variable_name('password')}")
+    return {"user": user, "password": password, "second_password": plain_password(password)}
+
+
+def _read_tls() -> Tls | None:
+    return TlsOptions(
+        cert=_text("cert"),
+        key=_text("key"),
+        cacert=_text("cacert"),
+        server_name="" if _parse("insecure-discovery", parse_bool, True) else _text("discovery-srv"),
+        insecure_transport=_parse("insecure-transport", parse_bool, True),
+        skip_verify=_parse("insecure-skip-tls-verify", parse_bool, False),
+    ).load()
+
+
+def _read_endpoints() -> tuple[str, ...]:
+    domain = _text("discovery-srv")
+    if not domain:
+        return _parse("endpoints", _parse_endpoints, ())
+    from etcdpy.client.srv import srv_endpoints
+
+    https_only = not _parse("insecure-discovery", parse_bool, True)
+    return srv_endpoints(domain, name=_text("discovery-srv-name"), https_only=https_only)
+
+
+def _parse_endpoints(text: str) -> tuple[str, ...]:
+    return tuple(Endpoint.parse(one).text for one in split_list(text))
+
+
+def _parse(flag: str, parse: Callable[[str], T], default: T) -> T:
+    """Return the converted value of a flag's variable. Raises ValueError with the name of the variable."""
+    text = _text(flag)
+    try:
+        return parse(text) if text else default
+    except ValueError as error:
+        raise type(error)(f"{variable_name(flag)}: {error}") from None
+
+
+def _text(flag: str) -> str:
+    """Return the text of a flag's variable, empty if it is not set."""
+    name = variable_name(flag)
+    # The first name of an environment file can begin with a byte order mark.
+    return variable_value(flag, os.environ.get(name) or os.environ.get(BOM + name, ""))

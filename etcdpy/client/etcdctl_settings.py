@@ -1,0 +1,82 @@
+"""The rules for etcdctl's connection flags and variables, shared by `etcdpyctl` and `Client.from_env`.
+
+This module imports nothing large, so that a command line is parsed before the gRPC library is loaded.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.text_input import BOM, QUOTES, unwrap
+
+if TYPE_CHECKING:
+    from etcdpy.client.settings import Tls
+
+VARIABLE_PREFIX: Final = "ETCDCTL_"
+# As in etcd's client: servers close connections that ping more often.
+KEEPALIVE_TIME_S_MIN: Final = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class TlsOptions:
+    """The options about TLS: client certificate, trusted CAs and verification."""
+
+    cert: str = ""
+    key: str = ""
+    cacert: str = ""
+    server_name: str = ""
+    insecure_transport: bool = True
+    skip_verify: bool = False
+
+    def load(self) -> Tls | None:
+        """Read the files and return the TLS settings, or None for plain TCP. Raises OSError, ValueError."""
+        from etcdpy.client.settings import Tls
+
+        if bool(self.cert) != bool(self.key):
+            raise ValueError(f"KeyFile and CertFile must both be present[key: {self.key}, cert: {self.cert}]")
+        paths = (self.cert, self.key, self.cacert)
+        if not any(paths) and self.insecure_transport and not self.server_name and not self.skip_verify:
+            return None
+        cert, key, ca = (_source(path) if path else None for path in paths)
+        tls = Tls(
+            ca=ca, cert=cert, key=key, server_name=self.server_name or None, verify=not self.skip_verify
+        )
+        tls.load()
+        return tls
+
+
+def variable_name(flag: str) -> str:
+    """Return the environment variable of a flag: `ETCDCTL_DIAL_TIMEOUT` for `dial-timeout`."""
+    return VARIABLE_PREFIX + flag.upper().replace("-", "_")
+
+
+def variable_value(flag: str, text: str) -> str:
+    """Remove the CR and the quotes of an environment file. A password is first tried with them."""
+    ends_with_password = flag == "password" or (flag == "user" and ":" in text and text[0] not in QUOTES)
+    return text if ends_with_password and text != "\r" else unwrap(text)
+
+
+def split_user(user: str, password: str) -> tuple[str, str | None]:
+    """Return the name and the password in `--user` and `--password`; None if neither has a password."""
+    if password:
+        return user, password
+    name, colon, rest = user.partition(":")
+    return name, rest if colon else None
+
+
+def plain_password(given: str) -> str:
+    """Return a password without the quotes, the byte order mark or the line end of a file.
+
+    It is only the second one to try, because the stored password may have been read from the same file.
+    """
+    return unwrap(given) if given[:1] in QUOTES else given.removeprefix(BOM).rstrip("\r\n")
+
+
+def _source(path: str) -> str | bytes:
+    """Return the path of a file, so that renewals are noticed, or the content of a pipe."""
+    try:
+        with open(path, "rb") as file:
+            return path if file.seekable() else file.read()
+    except OSError as error:
+        raise type(error)(f"open {path}: {(error.strerror or '').lower()}") from error

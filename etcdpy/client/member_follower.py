@@ -1,0 +1,112 @@
+"""Follows the member list in the background, and adds the members' client URLs to a client's endpoints.
+
+The given endpoints always stay, because members often advertise names that clients cannot reach. Such a name
+can also lead to another cluster, so a URL is added only after it has answered with our cluster's id.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import logging
+import os
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import EtcdError
+from etcdpy.client.settings import BadEndpoint, Endpoint
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from etcdpy.client.caller import Caller
+
+_LOG: Final = logging.getLogger("etcdpy.client")
+
+
+class MemberFollower:
+    """Updates the endpoints of a caller every `interval_s` seconds, until the client is closed."""
+
+    def __init__(self, caller: Caller, interval_s: float) -> None:
+        self._caller = caller
+        self._interval_s = interval_s
+        given = [Endpoint.parse(text) for text in caller.settings.endpoints]
+        self._needs_tls = any(one.is_secure(caller.settings.tls) for one in given)
+        self._is_cluster_local = any(map(_is_local, given))
+        self._added: set[Endpoint] = set()
+        self._foreign: set[Endpoint] = set()
+        """The advertised URLs at which another cluster has answered."""
+        self._running_in_pid = 0
+
+    def start(self) -> None:
+        """Start the background coroutine, unless it runs in this process."""
+        if self._running_in_pid != os.getpid():
+            self._running_in_pid = os.getpid()
+            self._caller.transport.run_in_background(self._run(), "members")
+
+    async def _run(self) -> None:
+        while not self._caller.is_closed:
+            try:
+                await self._update()
+            except (EtcdError, OSError) as error:
+                _LOG.debug("cannot read the member list: %s", error)
+            await self._caller.transport.sleep(self._interval_s)
+
+    async def _update(self) -> None:
+        caller = self._caller
+        # Without a timeout, a member that has stopped would end the updates.
+        timeout = caller.settings.timeout or self._interval_s + caller.settings.dial_timeout
+        response = await caller.call(
+            rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True), timeout=timeout
+        )
+        urls = [url for member in response.members if not member.isLearner for url in member.clientURLs]
+        advertised = [endpoint for url in urls if (endpoint := self._parse_if_usable(url)) is not None]
+        for endpoint in self._added.difference(advertised):
+            self._added.remove(endpoint)
+            caller.remove_endpoint(endpoint)
+            caller.transport.retire(endpoint)
+        self._foreign.intersection_update(advertised)
+        for endpoint in advertised:
+            if endpoint in self._foreign or any(
+                Endpoint.parse(one).target == endpoint.target for one in caller.endpoints
+            ):
+                continue
+            if await self._reaches_cluster(endpoint, response.header.cluster_id):
+                self._added.add(endpoint)
+                caller.add_endpoint(endpoint)
+            else:
+                caller.transport.retire(endpoint)
+
+    def _parse_if_usable(self, url: str) -> Endpoint | None:
+        """Return the endpoint of a URL, unless it drops TLS or leads from a remote cluster to this host."""
+        try:
+            endpoint = Endpoint.parse(url)
+        except BadEndpoint:
+            return None
+        if self._needs_tls and not endpoint.is_secure(None):
+            return None
+        # Servers with default flags all advertise localhost, and all have the same cluster id.
+        return None if _is_local(endpoint) and not self._is_cluster_local else endpoint
+
+    async def _reaches_cluster(self, endpoint: Endpoint, cluster_id: int) -> bool:
+        try:
+            response = await self._caller.call(
+                rpcs.MEMBER_LIST,
+                pb.MemberListRequest(),
+                timeout=self._caller.settings.dial_timeout,
+                endpoint=endpoint.text,
+            )
+        except (EtcdError, OSError) as error:
+            _LOG.debug("the advertised URL %s is not used: %s", endpoint.text, error)
+            return False
+        if response.header.cluster_id != cluster_id:
+            _LOG.warning("the advertised URL %s is not used: it leads to another cluster", endpoint.text)
+            self._foreign.add(endpoint)
+        return endpoint not in self._foreign
+
+
+def _is_local(endpoint: Endpoint) -> bool:
+    """Return whether an endpoint means the machine of the program that uses it."""
+    try:
+        address = ipaddress.ip_address(endpoint.host)
+    except ValueError:
+        return endpoint.is_unix or endpoint.host == "localhost"
+    return address.is_loopback or address.is_unspecified

@@ -1,0 +1,46 @@
+"""Finds the endpoints of a cluster in the SRV records of a domain."""
+
+from __future__ import annotations
+
+import grpc
+
+from etcdpy.client.errors import Unavailable
+from etcdpy.client.sync_async import run_sync
+from etcdpy.srv_records import BlockingResolver, LookupFailed, find_client_endpoints
+
+
+def srv_endpoints(
+    domain: str, *, name: str = "", https_only: bool = False, dns_server: tuple[str, int] | None = None
+) -> tuple[str, ...]:
+    """Return the endpoints that DNS lists for a domain, for use as `Client(srv_endpoints("example.com"))`.
+
+    The records are those of `etcdctl --discovery-srv`: `_etcd-client-ssl._tcp` for https, which come first,
+    and `_etcd-client._tcp` for http. The function blocks until DNS has answered.
+
+    Args:
+        name: selects one of several clusters in the domain: `_etcd-client-NAME._tcp`.
+        https_only: ignore the records for http, so that a forged one cannot switch TLS off.
+        dns_server: the address and port to ask, instead of the DNS servers of the system.
+
+    Raises:
+        Unavailable: DNS does not answer, or has no such records.
+    """
+    if not domain or "/" in domain or ":" in domain:
+        raise ValueError(f"{domain!r} is not a domain, such as example.com")
+    urls = find_urls(domain, name, https_only, dns_server)
+    if not urls:
+        raise Unavailable(
+            f"{domain} has SRV records for http, but not for https", grpc.StatusCode.UNAVAILABLE
+        )
+    return urls
+
+
+def find_urls(
+    domain: str, name: str, https_only: bool, dns_server: tuple[str, int] | None = None
+) -> tuple[str, ...]:
+    """Return the endpoints like `srv_endpoints`, but none if `https_only` excludes them all."""
+    try:
+        found = run_sync(find_client_endpoints(domain, name, BlockingResolver(dns_server)))
+    except LookupFailed as error:
+        raise Unavailable(str(error), grpc.StatusCode.UNAVAILABLE) from error
+    return tuple(url for url, _ in found if not https_only or url.startswith("https:"))
