@@ -23,6 +23,11 @@ if TYPE_CHECKING:
     from etcdpy.client.cluster import HashKv as HashKv
     from etcdpy.client.cluster import Member as Member
     from etcdpy.client.cluster import Status as Status
+    from etcdpy.client.discovery import AsyncRegistration as AsyncRegistration
+    from etcdpy.client.discovery import AsyncService as AsyncService
+    from etcdpy.client.discovery import Instance as Instance
+    from etcdpy.client.discovery import Registration as Registration
+    from etcdpy.client.discovery import Service as Service
     from etcdpy.client.election import AsyncElection as AsyncElection
     from etcdpy.client.election import Election as Election
     from etcdpy.client.errors import AuthFailed as AuthFailed
@@ -74,6 +79,13 @@ if TYPE_CHECKING:
     from etcdpy.client.srv import srv_endpoints as srv_endpoints
     from etcdpy.client.transaction import AsyncTransaction as AsyncTransaction
     from etcdpy.client.transaction import Transaction as Transaction
+    from etcdpy.client.view import AsyncView as AsyncView
+    from etcdpy.client.view import View as View
+    from etcdpy.client.view_changes import AsyncChanges as AsyncChanges
+    from etcdpy.client.view_changes import Change as Change
+    from etcdpy.client.view_changes import Changes as Changes
+    from etcdpy.client.view_changes import ChangeSet as ChangeSet
+    from etcdpy.client.view_snapshot import ViewSnapshot as ViewSnapshot
     from etcdpy.client.watch import AsyncWatch as AsyncWatch
     from etcdpy.client.watch import Watch as Watch
 
@@ -81,6 +93,7 @@ _NAMES: Final = {
     "auth": "AuthStatus Permission",
     "client": "AsyncClient Client",
     "cluster": "Alarm HashKv Member Status",
+    "discovery": "AsyncRegistration AsyncService Instance Registration Service",
     "election": "AsyncElection Election",
     "errors": (
         "AuthFailed Cancelled Closed CompactedError Conflict DataLoss DeadlineExceeded EtcdError "
@@ -95,6 +108,9 @@ _NAMES: Final = {
     "srv": "srv_endpoints",
     "transaction": "AsyncTransaction Transaction",
     "results": "Batch DeleteResult Event GetResult Header KeyValue PutResult TxnResult",
+    "view": "AsyncView View",
+    "view_changes": "AsyncChanges Change ChangeSet Changes",
+    "view_snapshot": "ViewSnapshot",
     "watch": "AsyncWatch Watch",
 }
 # Submodules that are part of the public API.

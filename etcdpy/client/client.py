@@ -18,6 +18,7 @@ from etcdpy.client.settings import DEFAULT_ENDPOINT, Settings, Tls, parse_endpoi
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync
 from etcdpy.client.sync_transport import SyncTransport
 from etcdpy.client.transaction import ATTEMPTS_MAX, AsyncTransaction, Transaction, conflict
+from etcdpy.client.view_calls import AsyncViewCalls, SyncViewCalls
 from etcdpy.client.watch_stream import WatchStream
 
 if TYPE_CHECKING:
@@ -70,7 +71,7 @@ class AllCalls(KvCalls, QueueCalls, AuthCalls, ClusterCalls):
         self._lease_stream.close()
 
 
-class Client(AllCalls, SyncMixin):
+class Client(AllCalls, SyncViewCalls, SyncMixin):
     """A client whose methods block the calling thread. Safe for concurrent use by threads.
 
     Args:
@@ -151,7 +152,7 @@ class Client(AllCalls, SyncMixin):
         self.close()
 
 
-class AsyncClient(AllCalls, AsyncMixin):
+class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
     """A client whose methods are awaited, on the event loop that runs at its first call.
 
     Args:

@@ -12,6 +12,7 @@ from etcdpy.client import AsyncClient, Client, lease_stream, prefix, retry
 from etcdpy.testing.servers import Servers
 from tests.client.blocking_adapter import BlockingAdapter
 from tests.client.lease_clock import LeaseClock
+from tests.client.loop_thread import connector
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -101,4 +102,11 @@ def connect(request: pytest.FixtureRequest) -> Iterator[Connect]:
             stack.callback(lambda: runner.run(async_client.close()))
             return BlockingAdapter(async_client, runner)  # type: ignore[return-value]
 
+        yield make
+
+
+@pytest.fixture(params=["sync", "asyncio"])
+def connect_running(request: pytest.FixtureRequest) -> Iterator[Connect]:
+    """Like `connect`, but the event loop also runs between calls."""
+    with connector(request.param) as make:
         yield make

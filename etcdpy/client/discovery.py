@@ -1,0 +1,231 @@
+"""Service discovery with the keys and values of `naming/endpoints` in etcd's Go client.
+
+Each instance of a service has the key `SERVICE/NAME`, attached to its lease. The value is JSON:
+`{"Op":0,"Addr":"10.0.0.1:80","Metadata":null}`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import os
+import time
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+from etcdpy.client import op, rpcs
+from etcdpy.client.errors import Closed, EtcdError, LeaseNotFound
+from etcdpy.client.keys import prefix
+from etcdpy.client.retry import PAUSE_MAX_S
+from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
+from etcdpy.client.view import AsyncView, BaseView, View
+from etcdpy.client.view_arguments import checked_name
+from etcdpy.client.view_changes import BaseChanges
+from etcdpy.client.view_follower import Follower
+
+if TYPE_CHECKING:
+    from typing import Self
+
+    from etcdpy.client.keys import Key
+    from etcdpy.client.lease import BaseLease, LeaseCalls
+
+# How often a registration looks at its lease. The deletion of its key is noticed at once.
+LOOK_INTERVAL_S: Final = 1.0
+
+_log: Final = logging.getLogger("etcdpy.client")
+
+
+@dataclass(frozen=True, slots=True)
+class Instance:
+    """One registered instance of a service.
+
+    Attributes:
+        address: where it serves, usually `host:port`.
+        metadata: any JSON value; None if it has none.
+    """
+
+    address: str
+    metadata: Any = None
+
+
+def encode_instance(instance: Instance) -> bytes:
+    """Return the stored value. Raises TypeError or ValueError if the metadata is not JSON."""
+    fields = {"Op": 0, "Addr": instance.address, "Metadata": instance.metadata}
+    try:
+        return json.dumps(fields, separators=(",", ":"), allow_nan=False).encode()
+    except (TypeError, ValueError) as error:
+        raise type(error)(f"the metadata cannot be stored as JSON: {error}") from None
+
+
+def decode_instance(value: bytes) -> Instance:
+    """Return the instance in a stored value. As in Go, the case of field names does not matter."""
+    parsed = json.loads(value)
+    fields = {name.lower(): one for name, one in parsed.items()} if isinstance(parsed, dict) else {}
+    address = fields.get("addr")
+    if not isinstance(address, str) or not address:
+        raise ValueError('an instance is a JSON object with an address in "Addr"')
+    return Instance(address, fields.get("metadata"))
+
+
+class BaseService(BaseView[Instance]):
+    """Common part of `Service` and `AsyncService`."""
+
+    def __init__(self, client: LeaseCalls, service: Key) -> None:
+        super().__init__(client, prefix(checked_name("service", service) + b"/"), decode_instance)
+
+    @property
+    def addresses(self) -> list[str]:
+        """The addresses that are registered now, sorted, each once."""
+        return sorted({instance.address for instance in self.values()})
+
+
+class Service(BaseService, View[Instance]):
+    """A `View` of the instances of a service, by their keys."""
+
+
+class AsyncService(BaseService, AsyncView[Instance]):
+    """An `AsyncView` of the instances of a service, by their keys."""
+
+
+class BaseRegistration:
+    """Common part of `Registration` and `AsyncRegistration`.
+
+    Attributes:
+        key: the key of this instance.
+    """
+
+    def __init__(
+        self, client: LeaseCalls, service: Key, address: str, metadata: object, name: Key | None, ttl: int
+    ) -> None:
+        _check_registration(address, ttl)
+        own_name = checked_name("address", address) if name is None else checked_name("name", name)
+        self.key = checked_name("service", service) + b"/" + own_name
+        self._client = client
+        self._value = encode_instance(Instance(address, metadata))
+        self._ttl = ttl
+        self._pid = os.getpid()
+        self._lease: BaseLease | None = None
+        self._written_with = 0
+        """The lease with which the key was last written."""
+        self._follower = Follower(client._caller, self.key, None, is_async=isinstance(self, AsyncMixin))
+
+    @property
+    def is_registered(self) -> bool:
+        """Whether the lease is held and the key exists, as far as this process knows."""
+        lease = self._lease
+        return lease is not None and lease.is_held and self.key in self._follower.snapshot
+
+    @sync_or_async
+    async def close(self) -> None:
+        """Remove the address at once. In a child process, the parent's address stays.
+
+        Raises:
+            EtcdError: the cluster could not be reached. The address then disappears within its TTL.
+        """
+        await self._close()
+
+    async def _open(self) -> Self:
+        caller = self._client._caller
+        deadline = caller.deadline(self._client._timeout)
+        try:
+            await self._follower.start(None if deadline is None else deadline - time.monotonic())
+            changes: BaseChanges[bytes] = BaseChanges(self._follower, initial=False)
+            await self._write()
+            caller.transport.run_in_background(self._keep_registered(changes), "registration")
+        except BaseException:
+            with contextlib.suppress(EtcdError):  # the first error is the one to report
+                await self._close()
+            raise
+        return self
+
+    async def _close(self) -> None:
+        self._follower.close()
+        if self._lease is not None and self._pid == os.getpid() and not self._client._caller.is_closed:
+            await self._lease._revoke()
+
+    async def _keep_registered(self, changes: BaseChanges[bytes]) -> None:
+        is_failing = False
+        while not self._follower.has_ended:
+            try:
+                if self._needs_write():
+                    await self._write()
+                    _log.warning("%r was lost, and is registered again", self.key)
+                is_failing = False
+                with contextlib.suppress(TimeoutError):
+                    await changes._next(LOOK_INTERVAL_S)
+            except Closed:
+                return
+            except EtcdError as error:
+                if not is_failing and not self._follower.has_ended:
+                    _log.warning("%r is lost, and cannot be registered again yet: %s", self.key, error)
+                is_failing = True
+                await self._client._caller.transport.sleep(PAUSE_MAX_S)
+
+    def _needs_write(self) -> bool:
+        lease = self._lease
+        if lease is None or not lease.is_held or self._written_with != lease.id:
+            return True
+        if not self._follower.is_connected:
+            return False
+        kv = self._follower.snapshot.kv(self.key)
+        # A key with another lease belongs to another process. Taking it back would never end.
+        return kv is None or kv.lease == 0 or (kv.lease == lease.id and kv.value != self._value)
+
+    async def _write(self) -> None:
+        """Write the key, with a new lease if the old one is lost."""
+        try:
+            revision = await self._put()
+        except LeaseNotFound:
+            revision = await self._put()
+        # Otherwise the key would still seem to be missing.
+        with contextlib.suppress(TimeoutError):
+            await self._follower.wait_for_revision(revision, LOOK_INTERVAL_S)
+
+    async def _put(self) -> int:
+        client, lease = self._client, self._lease
+        if lease is None or not lease.is_held:
+            self._follower.check_open()
+            lease = self._lease = await client._lease(self._ttl, 0)
+            if self._follower.has_ended:  # `close` has not seen this lease
+                await lease._revoke()
+        self._follower.check_open()
+        try:
+            request = op.put(self.key, self._value, lease=lease.id).request
+            response = await client._send(rpcs.PUT, request, repeatable=True, writes=True)
+        except LeaseNotFound:
+            client._lease_stream.mark_gone(lease.id)
+            raise
+        self._written_with = lease.id
+        return response.header.revision
+
+
+class Registration(BaseRegistration, SyncMixin):
+    """An address that stays registered until this object or its client is closed, or the process ends."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        run_sync(self._close())
+
+
+class AsyncRegistration(BaseRegistration, AsyncMixin):
+    """An address that stays registered until this object or its client is closed, or the process ends."""
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._close()
+
+
+def _check_registration(address: object, ttl: object) -> None:
+    if not isinstance(address, str):
+        raise TypeError(f'`address` is a text such as "10.0.0.1:80", not {address!r}')
+    if not address:
+        raise ValueError("`address` is empty")
+    if isinstance(ttl, bool) or not isinstance(ttl, int):
+        raise TypeError(f"`ttl` is a whole number of seconds, not {ttl!r}")
+    if ttl < 1:
+        raise ValueError(f"`ttl` is at least 1 second, not {ttl}")

@@ -1,0 +1,246 @@
+"""Views: read-only mappings that follow a range of keys in the cluster."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+import threading
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+
+from etcdpy.client.caller import DEFAULT, Default
+from etcdpy.client.sync_async import AsyncMixin, SyncMixin, sync_or_async
+from etcdpy.client.view_arguments import check_function, check_keys, checked_timeout
+from etcdpy.client.view_changes import AsyncChanges, Changes
+from etcdpy.client.view_follower import Follower
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, ItemsView, Iterator, KeysView, ValuesView
+    from typing import Self
+
+    from etcdpy.client.base import Calls
+    from etcdpy.client.caller import Timeout
+    from etcdpy.client.errors import EtcdError
+    from etcdpy.client.keys import Key, Keys
+    from etcdpy.client.view_changes import BaseChanges, ChangeSet
+    from etcdpy.client.view_snapshot import ViewSnapshot
+
+T = TypeVar("T")
+D = TypeVar("D")
+
+
+class _LastKeysCall(threading.local):
+    """Where this thread has called `keys`, and on which snapshot.
+
+    `dict(view)` and `{**view}` call `keys` and then look up each key, all within one instruction of their
+    caller. Look-ups from that instruction use the same snapshot, so that the copy has one revision.
+    """
+
+    found: tuple[object, ViewSnapshot[Any]] | None = None
+
+
+class BaseView(Mapping[bytes, T], Generic[T]):
+    """Common part of `View` and `AsyncView`. Reads are local, and any thread may make them.
+
+    Each read, iteration or copy sees one revision; `snapshot` serves several reads. Keys are bytes, and text
+    is accepted for look-ups. Decoded values are shared between all readers, so do not change them.
+    """
+
+    def __init__(self, client: Calls, keys: Keys, decode: Callable[[bytes], T] | None) -> None:
+        check_keys(keys)
+        if decode is not None:
+            check_function("decode", decode, "the stored bytes")
+        if inspect.iscoroutinefunction(decode):
+            raise TypeError("`decode` is not awaited, so it cannot be a coroutine function")
+        self._follower = Follower(client._caller, keys, decode, is_async=isinstance(self, AsyncMixin))
+        timeout = client._timeout
+        self._timeout = client._caller.settings.timeout if isinstance(timeout, Default) else timeout
+        self._last_keys_call = _LastKeysCall()
+
+    def snapshot(self) -> ViewSnapshot[T]:
+        """Return the current contents as a mapping that never changes. Nothing is copied."""
+        self._follower.resume_if_forked()
+        return self._follower.snapshot
+
+    @property
+    def revision(self) -> int:
+        """The revision of the contents. It goes back if the cluster is restored from a backup."""
+        return self.snapshot().revision
+
+    @property
+    def errors(self) -> dict[bytes, Exception]:
+        """The keys that are missing from the view because `decode` has failed, each with its exception."""
+        return self.snapshot().errors
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether the view follows the cluster. If it does not, it keeps its contents and tries again."""
+        self._follower.resume_if_forked()
+        return self._follower.is_connected
+
+    @property
+    def connection_error(self) -> EtcdError | None:
+        """Why the last connection, or the last attempt, has failed; None once the view is connected again."""
+        return self._follower.error
+
+    @sync_or_async
+    async def wait_for_revision(self, revision: int, timeout: Timeout = DEFAULT) -> None:
+        """Wait until the view is connected and shows this revision or a later one.
+
+        Args:
+            revision: such as `client.put(...).header.revision`. It need not have changed a key of the view.
+            timeout: seconds, None for no limit; the client's timeout by default.
+
+        Raises:
+            TimeoutError: the time is over.
+            Closed: the view or its client is closed.
+        """
+        given: object = revision
+        if not isinstance(given, int) or isinstance(given, bool):
+            kind = type(revision).__name__
+            raise TypeError(f"a revision is an integer, such as `result.header.revision`, not {kind}")
+        if revision < 0:
+            raise ValueError(f"a revision cannot be negative: {revision}")
+        await self._follower.wait_for_revision(revision, self._seconds(timeout))
+
+    @sync_or_async
+    async def wait_connected(self, timeout: Timeout = DEFAULT) -> None:
+        """Wait until the view is connected. The timeout and the errors are those of `wait_for_revision`."""
+        await self._follower.wait_for_revision(0, self._seconds(timeout))
+
+    @overload
+    def get(self, key: Key, /) -> T | None: ...
+    @overload
+    def get(self, key: Key, /, default: D) -> T | D: ...
+    def get(self, key: Key, /, default: object = None) -> object:
+        """Return the value of a key, or `default` if it does not exist or cannot be decoded."""
+        return self.snapshot().get(key, default)
+
+    def keys(self) -> KeysView[bytes]:
+        """Return the keys of the current revision, in order."""
+        snapshot = self.snapshot()
+        self._last_keys_call.found = (_call_site(), snapshot)
+        return snapshot.keys()
+
+    def values(self) -> ValuesView[T]:
+        """Return the values of the current revision, in key order."""
+        return self.snapshot().values()
+
+    def items(self) -> ItemsView[bytes, T]:
+        """Return the keys and values of the current revision, in key order."""
+        return self.snapshot().items()
+
+    def __getitem__(self, key: Key) -> T:
+        if (found := self._last_keys_call.found) is not None:
+            if found[0] == _call_site():
+                value: T = found[1][key]
+                return value
+            self._last_keys_call.found = None
+        return self.snapshot()[key]
+
+    def __contains__(self, key: object) -> bool:
+        return key in self.snapshot()
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self.snapshot())
+
+    def __len__(self) -> int:
+        return len(self.snapshot())
+
+    def __repr__(self) -> str:
+        follower = self._follower
+        contents = f"{len(follower.snapshot)} keys at revision {follower.snapshot.revision}"
+        state = "connected" if follower.is_connected else "not connected"
+        return f"<{type(self).__name__} of {follower.keys!r}: {contents}, {state}>"
+
+    async def _open(self) -> Self:
+        await self._follower.start(self._timeout)
+        return self
+
+    def _seconds(self, timeout: Timeout) -> float | None:
+        return self._timeout if isinstance(timeout, Default) else checked_timeout(timeout)
+
+    def _start_callback(
+        self, reader: BaseChanges[T], callback: Callable[[ChangeSet[T]], object]
+    ) -> Callable[[], None]:
+        check_function("callback", callback, "the change set")
+        self._follower.start_callback(reader, callback)
+        return reader._close
+
+
+class View(BaseView[T], SyncMixin):
+    """A read-only mapping that follows the cluster. Leaving its `with` block closes it."""
+
+    def changes(self, *, initial: bool = False) -> Changes[T]:
+        """Return an iterator over all changes from now on, as change sets.
+
+        Args:
+            initial: begin with a change set that has a put for each present key, unless there is none.
+        """
+        self._follower.resume_if_forked()
+        return Changes(self._follower, initial=initial)
+
+    def on_change(
+        self, callback: Callable[[ChangeSet[T]], object], *, initial: bool = False
+    ) -> Callable[[], None]:
+        """Call a function with each change set from now on, and return a function that ends these calls.
+
+        Each callback has a thread of its own, so it may block. Its exceptions are logged.
+
+        Args:
+            initial: as for `changes`.
+        """
+        if inspect.iscoroutinefunction(callback):
+            raise TypeError("a coroutine function as a callback needs an AsyncClient")
+        return self._start_callback(self.changes(initial=initial), callback)
+
+    def close(self) -> None:
+        """Stop following the cluster, and end iterators and callbacks. The last contents stay readable."""
+        self._follower.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class AsyncView(BaseView[T], AsyncMixin):
+    """A read-only mapping that follows the cluster. Leaving its `async with` block closes it."""
+
+    def changes(self, *, initial: bool = False) -> AsyncChanges[T]:
+        """Return an asynchronous iterator over all changes from now on, as change sets.
+
+        Args:
+            initial: begin with a change set that has a put for each present key, unless there is none.
+        """
+        return AsyncChanges(self._follower, initial=initial)
+
+    def on_change(
+        self, callback: Callable[[ChangeSet[T]], object], *, initial: bool = False
+    ) -> Callable[[], None]:
+        """Call a function with each change set from now on, and return a function that ends these calls.
+
+        Each callback has a task of its own. A coroutine function is awaited and may take its time; a plain
+        function must not block. Exceptions are logged.
+
+        Args:
+            initial: as for `changes`.
+        """
+        return self._start_callback(self.changes(initial=initial), callback)
+
+    async def close(self) -> None:
+        """Stop following the cluster, and end iterators and callbacks. The last contents stay readable."""
+        self._follower.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+
+def _call_site() -> object:
+    """Return what identifies the instruction that has called our caller."""
+    frame = sys._getframe(1).f_back
+    return None if frame is None else (id(frame), frame.f_code, frame.f_lasti)

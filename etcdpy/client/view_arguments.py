@@ -1,0 +1,56 @@
+"""Checks the arguments of views and of service discovery, so that a mistake fails at the call."""
+
+from __future__ import annotations
+
+import inspect
+import threading
+from typing import TYPE_CHECKING
+
+from etcdpy.client.keys import KeyRange, as_bytes, bounds
+
+if TYPE_CHECKING:
+    from etcdpy.client.keys import Keys
+
+
+def check_keys(keys: Keys) -> None:
+    """Raise TypeError or ValueError unless this is a key, or a range that can contain one."""
+    given: object = keys
+    if not isinstance(given, str | bytes | KeyRange):
+        raise TypeError(f'a view needs a key or a range, such as prefix("app/"), not {type(keys).__name__}')
+    key, range_end = bounds(keys)
+    if not key:
+        raise ValueError('the key is empty; prefix("") is the range of all keys')
+    if range_end not in (b"", b"\0") and range_end <= key:
+        raise ValueError(f"the range is empty, because its end {range_end!r} is not after its start {key!r}")
+
+
+def check_function(name: str, function: object, argument: str) -> None:
+    """Raise TypeError unless a function can be called with one argument, which `argument` describes."""
+    if not callable(function):
+        raise TypeError(f"`{name}` is a function, not {type(function).__name__}")
+    try:
+        inspect.signature(function).bind(None)
+    except ValueError:
+        pass  # many built-in functions have no signature
+    except TypeError as error:
+        raise TypeError(f"`{name}` is called with one argument, {argument}: {error}") from None
+
+
+def checked_timeout(timeout: object) -> float | None:
+    """Return a timeout in seconds, None for no limit. Raises TypeError or ValueError."""
+    if timeout is None:
+        return None
+    if isinstance(timeout, bool) or not isinstance(timeout, int | float):
+        raise TypeError(f"`timeout` is a number of seconds or None, not {timeout!r}")
+    if not timeout >= 0:
+        raise ValueError(f"`timeout` is a number of seconds from 0 on, not {timeout!r}")
+    return None if timeout >= threading.TIMEOUT_MAX else timeout
+
+
+def checked_name(name: str, given: object) -> bytes:
+    """Return a part of a key as bytes. Raises TypeError or ValueError."""
+    if not isinstance(given, str | bytes):
+        raise TypeError(f"`{name}` is str or bytes, not {type(given).__name__}")
+    if not given:
+        raise ValueError(f"`{name}` is empty")
+    return as_bytes(given)

@@ -1,0 +1,114 @@
+"""The methods `view`, `discover` and `register` of the clients. Their modules are imported on first use."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
+
+from etcdpy.client.lease import LeaseCalls
+from etcdpy.client.sync_async import PendingResource, run_sync
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.client.discovery import AsyncRegistration, AsyncService, Registration, Service
+    from etcdpy.client.keys import Key, Keys
+    from etcdpy.client.view import AsyncView, View
+
+T = TypeVar("T")
+REGISTRATION_TTL_S: Final = 15
+
+
+class SyncViewCalls(LeaseCalls):
+    """Views and service discovery for `Client`."""
+
+    @overload
+    def view(self, keys: Keys, *, decode: None = None) -> View[bytes]: ...
+    @overload
+    def view(self, keys: Keys, *, decode: Callable[[bytes], T]) -> View[T]: ...
+    def view(self, keys: Keys, *, decode: Callable[[bytes], Any] | None = None) -> View[Any]:
+        """Load a range of keys, and return a read-only mapping that follows the cluster until it is closed.
+
+        Args:
+            keys: the result of `prefix`, `between` or `from_key`, or a single key.
+            decode: turns each stored value into what the view returns, such as `json.loads`. If it raises an
+                exception, that key is missing from the view and is listed in `errors`.
+
+        Raises:
+            PermissionDenied: the user may not read the whole range.
+            EtcdError: the keys could not be read within the client's timeout.
+        """
+        from etcdpy.client.view import View
+
+        return run_sync(View(self, keys, decode)._open())
+
+    def discover(self, service: Key) -> Service:
+        """Return a view of the instances of a service, also of those that Go programs have registered.
+
+        Raises:
+            EtcdError: as for `view`.
+        """
+        from etcdpy.client.discovery import Service
+
+        return run_sync(Service(self, service)._open())
+
+    def register(
+        self,
+        service: Key,
+        address: str,
+        *,
+        metadata: object = None,
+        name: Key | None = None,
+        ttl: int = REGISTRATION_TTL_S,
+    ) -> Registration:
+        """Register an address of a service, and register it again whenever its lease or its key is lost.
+
+        Args:
+            service: its name, which is the target in Go's `naming/endpoints`.
+            address: where this instance serves, usually `host:port`.
+            metadata: any JSON value.
+            name: the key is `service/name`; the address by default.
+            ttl: seconds after which the address disappears if this process has died.
+
+        Raises:
+            PermissionDenied: the user may not read and write the key.
+            EtcdError: the key could not be written within the client's timeout.
+        """
+        from etcdpy.client.discovery import Registration
+
+        return run_sync(Registration(self, service, address, metadata, name, ttl)._open())
+
+
+class AsyncViewCalls(LeaseCalls):
+    """Views and service discovery for `AsyncClient`. Await each result, or enter it with `async with`."""
+
+    @overload
+    def view(self, keys: Keys, *, decode: None = None) -> PendingResource[AsyncView[bytes]]: ...
+    @overload
+    def view(self, keys: Keys, *, decode: Callable[[bytes], T]) -> PendingResource[AsyncView[T]]: ...
+    def view(
+        self, keys: Keys, *, decode: Callable[[bytes], Any] | None = None
+    ) -> PendingResource[AsyncView[Any]]:
+        """Load a range of keys, and return a mapping that follows the cluster; see `Client.view`."""
+        from etcdpy.client.view import AsyncView
+
+        return PendingResource(AsyncView(self, keys, decode)._open())
+
+    def discover(self, service: Key) -> PendingResource[AsyncService]:
+        """Return a view of the instances of a service; see `Client.discover`."""
+        from etcdpy.client.discovery import AsyncService
+
+        return PendingResource(AsyncService(self, service)._open())
+
+    def register(
+        self,
+        service: Key,
+        address: str,
+        *,
+        metadata: object = None,
+        name: Key | None = None,
+        ttl: int = REGISTRATION_TTL_S,
+    ) -> PendingResource[AsyncRegistration]:
+        """Register an address of a service, and keep it registered; see `Client.register`."""
+        from etcdpy.client.discovery import AsyncRegistration
+
+        return PendingResource(AsyncRegistration(self, service, address, metadata, name, ttl)._open())

@@ -1,0 +1,224 @@
+"""Reports the changes of a view to iterators and callbacks, each at its own pace.
+
+The view never waits for a reader. It keeps a backlog for each one, up to a limit. Beyond that it keeps only
+the snapshot that the reader saw last, and the reader gets the differences from it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import logging
+import time
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypeVar
+
+from etcdpy.client.errors import Closed
+from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
+from etcdpy.client.view_arguments import checked_timeout
+from etcdpy.client.view_snapshot import differences, snapshot_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from typing import Self
+
+    from etcdpy.client.view_follower import Follower
+    from etcdpy.client.view_snapshot import Entry, Transition, ViewSnapshot
+
+T = TypeVar("T")
+
+# The stored size of the changes that one reader may be behind: about 30,000 small ones.
+BACKLOG_BYTES_MAX: Final = 16 << 20
+_CHANGE_OVERHEAD_BYTES: Final = 500
+
+
+@dataclass(slots=True)
+class Change(Generic[T]):
+    """One change of one key of a view.
+
+    Attributes:
+        type: "invalid" means that the new value cannot be decoded. The key is then missing from the view.
+        value: the new value; None unless the type is "put".
+        previous: the value that the view had before; None if it had none.
+        revision: of the write. For a deletion that the view has not seen itself, that of the change set.
+        error: for "invalid", the exception that `decode` has raised.
+    """
+
+    type: Literal["put", "delete", "invalid"]
+    key: bytes
+    value: T | None
+    previous: T | None
+    revision: int
+    error: Exception | None = None
+
+
+@dataclass(slots=True)
+class ChangeSet(Generic[T]):
+    """All changes since the previous change set: one or more whole transactions. Iterating yields them.
+
+    Attributes:
+        changes: oldest first. After a reconnection, or for a reader far behind, only the last of each key.
+        snapshot: the contents of the view after these changes.
+    """
+
+    changes: list[Change[T]]
+    snapshot: ViewSnapshot[T]
+
+    @property
+    def revision(self) -> int:
+        """The revision of `snapshot`. It is lower than before if the cluster was restored from a backup."""
+        return self.snapshot.revision
+
+    def __iter__(self) -> Iterator[Change[T]]:
+        return iter(self.changes)
+
+
+class BaseChanges(Generic[T]):
+    """Common part of `Changes` and `AsyncChanges`."""
+
+    def __init__(self, follower: Follower, *, initial: bool) -> None:
+        self._follower = follower
+        self._is_closed = False
+        with follower.lock:
+            follower.check_open()
+            self._seen: ViewSnapshot[T] = snapshot_of(0, {}) if initial else follower.snapshot
+            self._backlog: list[Transition] | None = None if initial else []
+            """What has changed since `_seen`; None if that has to be found by comparing the snapshots."""
+            self._backlog_bytes = 0
+            follower.readers.add(self)
+
+    @sync_or_async
+    async def next(self, timeout: float | None = None) -> ChangeSet[T]:
+        """Wait for changes, and return all that were not returned yet.
+
+        Raises:
+            TimeoutError: nothing has changed within `timeout` seconds.
+            Closed: this iterator, its view or its client is closed.
+        """
+        return await self._next(checked_timeout(timeout))
+
+    def _add(self, transitions: list[Transition] | None, size_bytes: int) -> None:
+        """Add to the backlog; None stands for unknown changes. The follower's lock must be held."""
+        self._backlog_bytes += size_bytes
+        if transitions is None or self._backlog is None or self._backlog_bytes > BACKLOG_BYTES_MAX:
+            self._backlog = None
+        else:
+            self._backlog += transitions
+
+    async def _next(self, timeout: float | None) -> ChangeSet[T]:
+        follower = self._follower
+        follower.resume_if_forked()
+        deadline = None if timeout is None else time.monotonic() + timeout
+        while (found := self._take()) is None:
+            follower.check_open()
+            left = None if deadline is None else max(deadline - time.monotonic(), 0.0)
+            if not await follower.changed.wait_for(self._is_ready, left):
+                raise TimeoutError(f"no change of {follower.keys!r} in {timeout} s")
+        return found
+
+    async def _next_or_none(self) -> ChangeSet[T] | None:
+        """Return the next change set, None after the user has closed this iterator or its view."""
+        try:
+            return await self._next(None)
+        except Closed:
+            if self._is_closed or self._follower.is_closed_by_user:
+                return None
+            raise
+
+    def _is_ready(self) -> bool:
+        return self._backlog != [] or self._is_closed or self._follower.has_ended
+
+    def _take(self) -> ChangeSet[T] | None:
+        with self._follower.lock:
+            if self._is_closed:
+                raise Closed("the iterator of changes is closed")
+            before, transitions = self._seen, self._backlog
+            after = self._seen = self._follower.snapshot
+            self._backlog, self._backlog_bytes = [], 0
+        if transitions is None:
+            transitions = differences(before, after)
+        return ChangeSet([_change(*one) for one in transitions], after) if transitions else None
+
+    def _close(self) -> None:
+        with self._follower.lock:
+            self._is_closed, self._backlog = True, []
+            self._follower.readers.discard(self)
+            self._follower.callbacks.pop(self, None)
+            self._follower.changed.notify()
+
+    async def _run_callback(self, callback: Callable[[ChangeSet[T]], object]) -> None:
+        """Pass each change set to a callback, until this iterator or the view has ended."""
+        while not self._follower.has_ended:
+            try:
+                found = await self._next(None)
+            except Closed:
+                return
+            try:
+                result = callback(found)
+                if isinstance(self, AsyncMixin) and inspect.isawaitable(result):
+                    await result
+            except (Exception, asyncio.CancelledError):
+                if isinstance(self, AsyncMixin) and (task := asyncio.current_task()) and task.cancelling():
+                    raise
+                logging.getLogger("etcdpy.client").exception("exception in callback %r", callback)
+
+
+class Changes(BaseChanges[T], SyncMixin):
+    """An iterator over the change sets of a view. Closing it or the view, from any thread, ends it."""
+
+    def close(self) -> None:
+        """Stop reporting changes."""
+        self._close()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> ChangeSet[T]:
+        found = run_sync(self._next_or_none())
+        if found is None:
+            raise StopIteration
+        return found
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._close()
+
+
+class AsyncChanges(BaseChanges[T], AsyncMixin):
+    """An asynchronous iterator over the change sets of a view. Closing it or the view ends it."""
+
+    async def close(self) -> None:
+        """Stop reporting changes."""
+        self._close()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> ChangeSet[T]:
+        found = await self._next_or_none()
+        if found is None:
+            raise StopAsyncIteration
+        return found
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._close()
+
+
+def backlog_bytes(transitions: list[Transition]) -> int:
+    """Return about how much memory these transitions occupy in a backlog."""
+    old_bytes = sum(len(old.kv.key) + len(old.kv.value) for old, _, _ in transitions if old is not None)
+    return old_bytes + _CHANGE_OVERHEAD_BYTES * len(transitions)
+
+
+def _change(old: Entry | None, new: Entry | None, revision: int) -> Change[Any]:
+    previous = None if old is None else old.value
+    if new is None:
+        assert old is not None, "a transition has an entry on one side at least"
+        return Change("delete", old.kv.key, None, previous, revision)
+    kind: Literal["put", "invalid"] = "put" if new.error is None else "invalid"
+    return Change(kind, new.kv.key, new.value, previous, revision, new.error)

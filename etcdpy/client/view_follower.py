@@ -1,0 +1,363 @@
+"""Keeps the snapshot of a view current: runs one session after the other, and applies what they read."""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from typing import TYPE_CHECKING, Any, Final, NoReturn
+from weakref import WeakSet
+
+import grpc
+
+from etcdpy.client import forks
+from etcdpy.client.errors import Closed, DeadlineExceeded, EtcdError, ForkError, OutOfRange
+from etcdpy.client.results import key_value
+from etcdpy.client.retry import is_stream_interrupted
+from etcdpy.client.sync_async import run_sync
+from etcdpy.client.view_changes import backlog_bytes
+from etcdpy.client.view_session import Session, ViewStream
+from etcdpy.client.view_snapshot import Entry, next_snapshot, snapshot_of
+from etcdpy.proto import kv_pb2
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from contextlib import AbstractContextManager
+
+    from etcdpy.client.caller import Caller
+    from etcdpy.client.keys import Keys
+    from etcdpy.client.results import KeyValue
+    from etcdpy.client.view_changes import BaseChanges, ChangeSet
+    from etcdpy.client.view_snapshot import Transition, ViewSnapshot
+    from etcdpy.client.watch_stream import ReceivedBatch
+
+# Other tasks of the event loop get a turn after so many keys were decoded.
+KEYS_PER_TURN: Final = 2000
+# While somebody waits for a revision, progress is requested after pauses that double from this one.
+PROGRESS_PAUSE_S_MIN: Final = 0.01
+# If the revision has not moved for this long although somebody waits, the keys are listed again.
+STALL_S: Final = 1.0
+# The pause after an error that is unlikely to end soon, such as a missing permission.
+REFUSAL_PAUSE_S: Final = 2.0
+
+_log: Final = logging.getLogger("etcdpy.client")
+
+
+class Follower:
+    """The state of a view, and the background coroutine that changes it.
+
+    Attributes:
+        snapshot: the current contents. It is replaced as a whole, so any thread may read it without the lock.
+        error: why the view is not connected.
+        changed: notified after every change of the state.
+        readers: receive the changes. One that its user has dropped disappears.
+        callbacks: the readers that run a callback.
+    """
+
+    def __init__(
+        self, caller: Caller, keys: Keys, decode: Callable[[bytes], object] | None, *, is_async: bool
+    ) -> None:
+        self.keys = keys
+        self.snapshot: ViewSnapshot[Any] = snapshot_of(0, {})
+        self.error: EtcdError | None = None
+        self.has_ended = False
+        self.is_closed_by_user = False
+        self.readers: WeakSet[BaseChanges[Any]] = WeakSet()
+        self.callbacks: dict[BaseChanges[Any], Callable[[ChangeSet[Any]], object]] = {}
+        self._caller = caller
+        self._decode = decode
+        self._is_async = is_async
+        self._lock = caller.transport.new_lock()
+        self.changed = caller.transport.new_condition(self._lock)
+        self._session: Session | None = None
+        self._is_loaded = False
+        """Whether the snapshot comes from the current session."""
+        self._is_running = self._is_forked = False
+        self._awaited: list[int] = []
+        """The revisions for which somebody waits."""
+        self._load_steps = self._load_steps_max = 0
+        self._undecodable: list[Entry] = []
+        forks.register(self)
+
+    @property
+    def lock(self) -> AbstractContextManager[object]:
+        """The lock for everything but `snapshot`."""
+        forks.reset_if_forked()
+        return self._lock
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether the snapshot was checked against the store over a stream that still works."""
+        session = self._session
+        return session is not None and self._is_loaded and session.is_alive and not self._caller.is_closed
+
+    # Methods for views and their readers.
+
+    async def start(self, timeout: float | None) -> None:
+        """Start following, and wait for the first snapshot. `timeout` applies to each step of a long list."""
+        if self._caller.is_closed:
+            raise Closed("the client is closed")
+        self._run_in_background()
+        try:
+            steps = -1
+            while not self.snapshot.revision:
+                if steps == self._load_steps_max:
+                    session = self._session
+                    text = f"{self.keys!r} was not loaded within {timeout} s"
+                    cause = (session and session.stream.last_error) or self.error
+                    raise cause or DeadlineExceeded(text, grpc.StatusCode.DEADLINE_EXCEEDED)
+                steps = self._load_steps_max
+                await self.changed.wait_for(lambda: bool(self.snapshot.revision) or self.has_ended, timeout)
+                self.check_open()
+        except BaseException:
+            self.close()
+            raise
+
+    async def wait_for_revision(self, revision: int, timeout: float | None) -> None:
+        """Wait until the view is connected and has reached a revision. Raises TimeoutError or Closed."""
+
+        def is_reached() -> bool:
+            return self.is_connected and self.snapshot.revision >= revision
+
+        self.resume_if_forked()
+        if is_reached():
+            return
+        with self.lock:
+            self._awaited.append(revision)
+        try:
+            if (session := self._session) is not None:
+                session.wake()
+            if not await self.changed.wait_for(lambda: is_reached() or self.has_ended, timeout):
+                state = "connected" if self.is_connected else f"not connected ({self.error or 'loading'})"
+                goal = f" instead of {revision}" if revision else ""
+                raise TimeoutError(
+                    f"after {timeout} s, the view is at revision {self.snapshot.revision}{goal} and {state}"
+                )
+            self.check_open()
+        finally:
+            with self.lock:
+                if revision in self._awaited:  # not after a fork
+                    self._awaited.remove(revision)
+
+    def start_callback(self, reader: BaseChanges[Any], callback: Callable[[ChangeSet[Any]], object]) -> None:
+        """Run a callback for each change set of a reader, in a thread or task of its own."""
+        self.callbacks[reader] = callback
+        self._caller.transport.run_in_background(reader._run_callback(callback), "view-callback")
+
+    def check_open(self) -> None:
+        """Raise the reason if the view has ended."""
+        if self.has_ended:
+            assert self.error is not None, "`_end` sets it"
+            raise self.error.with_traceback(None)
+
+    def close(self) -> None:
+        """Stop following, because the user has closed the view."""
+        self.is_closed_by_user = True
+        self._end(Closed("the view is closed"))
+
+    # Forks.
+
+    def after_fork(self) -> None:
+        """Forget the parent's session. Starting threads is not safe yet, so `resume_if_forked` does that."""
+        self._session, self._is_loaded, self._is_running, self._awaited = None, False, False, []
+        for reader in self.readers:
+            reader._add(None, 0)  # the parent may have been between the snapshot and the backlogs
+        if not self._is_async:
+            self._is_forked = True
+        elif not self.has_ended:
+            self.has_ended, self.error = True, ForkError("the view belongs to the parent process")
+
+    def resume_if_forked(self) -> None:
+        """In a new child process, start following again, and wait a moment for current contents."""
+        forks.reset_if_forked()
+        if not self._is_forked:
+            return
+        with self._lock:
+            if not self._is_running and not self.has_ended:
+                self._run_in_background()
+                for reader, callback in self.callbacks.items():
+                    self.start_callback(reader, callback)
+        wait_s = self._caller.settings.dial_timeout
+        run_sync(self.changed.wait_for(lambda: self.is_connected or self.has_ended, wait_s))
+        self._is_forked = False
+
+    # The background coroutine.
+
+    def _run_in_background(self) -> None:
+        self._caller.transport.run_in_background(self._run(), "view")
+        self._is_running = True
+
+    async def _run(self) -> None:
+        try:
+            await self._run_sessions()
+        except Exception as error:
+            self._end(EtcdError(f"the view has failed: {error!r}"))
+            raise
+        finally:
+            self._end(Closed("the client is closed" if self._caller.is_closed else "the view was cancelled"))
+
+    async def _run_sessions(self) -> None:
+        backoff = self._caller.new_backoff()
+        while self._is_needed():
+            began = time.monotonic()
+            error = await self._run_session()
+            if self.error is None and time.monotonic() - began > STALL_S:
+                backoff.reset()  # not after a brief session, or a flapping member would get a flood of lists
+            self._handle_failure(error)
+            if self._is_needed():
+                await self._caller.transport.sleep(
+                    backoff.next_s() if _is_temporary(error) else REFUSAL_PAUSE_S
+                )
+
+    def _is_needed(self) -> bool:
+        return not self.has_ended and not self._caller.is_closed
+
+    def _handle_failure(self, error: EtcdError) -> None:
+        """Record why a session has ended. Once a view has had contents, it never gives up."""
+        with self.lock:
+            if not self._is_needed():
+                return
+            is_new, self.error = type(error) is not type(self.error), error
+        if is_new and self.snapshot.revision:
+            _log.warning("the view of %r is not connected: %s", self.keys, error)
+        if isinstance(error, ForkError) or not (self.snapshot.revision or _is_temporary(error)):
+            self._end(error)
+
+    async def _run_session(self) -> EtcdError:
+        """Follow the cluster until something fails, and return that error."""
+        session = None
+        try:
+            session = self._begin_session()
+            await session.open()
+            await self._load(session)
+            await self._follow(session)
+        except EtcdError as error:
+            if session is not None and is_stream_interrupted(error) and self._is_needed():
+                self._caller.mark_failed(session.stream.endpoint)
+            return error
+        finally:
+            self._is_loaded = False
+            if session is not None:
+                session.close()
+
+    def _begin_session(self) -> Session:
+        with self.lock:
+            self.check_open()
+            self._session, self._load_steps = Session(ViewStream(self._caller), self.keys), 0
+            return self._session
+
+    async def _load(self, session: Session) -> None:
+        """Replace the snapshot with what the store has now. Only values that differ are decoded."""
+        pages = await session.read_all(self._count_load_step)
+        revision = pages[0].header.revision
+        old = self.snapshot._entries()
+        entries: dict[bytes, Entry] = {}
+        pages.reverse()
+        while pages:
+            kvs = pages.pop().kvs
+            for start in range(0, len(kvs), KEYS_PER_TURN):
+                for kv in map(key_value, kvs[start : start + KEYS_PER_TURN]):
+                    known = old.get(kv.key)
+                    entries[kv.key] = known if known is not None and known.kv == kv else self._new_entry(kv)
+                self._count_load_step()
+                await self._caller.transport.sleep(0)
+                self.check_open()
+        self._publish(snapshot_of(revision, entries), None)
+
+    def _count_load_step(self) -> None:
+        self._load_steps += 1
+        self._load_steps_max = max(self._load_steps_max, self._load_steps)
+
+    async def _follow(self, session: Session) -> NoReturn:
+        """Apply events, check the member from time to time, and catch up with awaited revisions."""
+        check_at = time.monotonic() + session.check_interval_s
+        while True:
+            if self._is_behind():
+                await self._catch_up(session)
+            else:
+                await self._apply(await session.next_batches(max(check_at - time.monotonic(), 0.0)))
+            if time.monotonic() >= check_at:
+                await session.check_member()
+                check_at = time.monotonic() + session.check_interval_s
+
+    def _is_behind(self, limit: float = math.inf) -> bool:
+        """Return whether somebody waits for a revision, up to `limit`, that the view has not reached."""
+        revision = self.snapshot.revision
+        return any(revision < awaited <= limit for awaited in self._awaited.copy())
+
+    async def _catch_up(self, session: Session) -> None:
+        """Move to a later revision, even if no key of the view has changed."""
+        revision, pause_s = self.snapshot.revision, PROGRESS_PAUSE_S_MIN
+        stalled_at = time.monotonic() + STALL_S
+        while (left_s := stalled_at - time.monotonic()) > 0:
+            await session.request_progress()
+            request_at = time.monotonic() + min(pause_s, left_s)
+            while (wait_s := request_at - time.monotonic()) > 0:
+                await self._apply(await session.next_batches(wait_s))
+                if self.snapshot.revision > revision or not self._is_behind():
+                    return
+            pause_s *= 2
+        # Old releases of etcd and its proxy report no progress that we can use.
+        cluster_revision = await session.check_member()
+        await self._apply(await session.next_batches(0))
+        if self.snapshot.revision == revision and self._is_behind(cluster_revision):
+            await self._load(session)
+
+    async def _apply(self, batches: list[ReceivedBatch]) -> None:
+        """Publish one snapshot with all these batches. Events that the list has covered are skipped."""
+        known = self.snapshot.revision
+        revision = max((batch.revision for batch in batches), default=0)
+        if revision <= known:
+            return
+        writes: list[tuple[bytes, Entry | None, int]] = []
+        for batch in batches:
+            for event in batch.events:
+                kv = key_value(event.kv)
+                if kv.mod_revision > known:
+                    entry = None if event.type == kv_pb2.Event.DELETE else self._new_entry(kv)
+                    writes.append((kv.key, entry, kv.mod_revision))
+                    if len(writes) % KEYS_PER_TURN == 0:
+                        await self._caller.transport.sleep(0)
+        self._publish(*next_snapshot(self.snapshot, revision, writes))
+
+    def _new_entry(self, kv: KeyValue) -> Entry:
+        try:
+            return Entry(kv, kv.value if self._decode is None else self._decode(kv.value))
+        except Exception as error:  # noqa: BLE001 - the user's function; the error is reported with the key
+            # The traceback would keep the frames of this class alive, and all that they refer to.
+            self._undecodable.append(Entry(kv, None, error.with_traceback(None)))
+            return self._undecodable[-1]
+
+    def _publish(self, snapshot: ViewSnapshot[Any], transitions: list[Transition] | None) -> None:
+        """Make a snapshot the current one. Without `transitions`, readers compare it with their last."""
+        if self._undecodable:
+            first, others = self._undecodable[0], len(self._undecodable) - 1
+            more = f" (and {others} more)" if others else ""
+            kind = type(first.error).__name__
+            _log.warning("cannot decode the value of %r%s: %s: %s", first.kv.key, more, kind, first.error)
+            self._undecodable = []
+        size_bytes = backlog_bytes(transitions) if transitions else 0
+        with self.lock:
+            self.check_open()
+            self.snapshot, self._is_loaded, self.error = snapshot, True, None
+            for reader in self.readers:
+                reader._add(transitions, size_bytes)
+            self.changed.notify()
+
+    def _end(self, error: EtcdError) -> None:
+        with self.lock:
+            if self.has_ended:
+                return
+            self.error, self.has_ended = error, True
+            session, self._session = self._session, None
+            self.callbacks.clear()
+            self.changed.notify()
+        if session is not None:
+            session.close()
+
+
+def _is_temporary(error: EtcdError) -> bool:
+    """Return whether a session that starts at once is likely to succeed."""
+    if error.code is grpc.StatusCode.UNKNOWN:
+        return False
+    return is_stream_interrupted(error) or isinstance(error, OutOfRange)

@@ -1,0 +1,226 @@
+"""One connection of a view to the cluster: a watch on one stream, and the list that it continues.
+
+A watch that resumed on another stream could continue another history, because the cluster may have been
+restored from a backup meanwhile; revisions do not show that. A session therefore ends with its stream, and
+the next one lists all keys again. The watch is created before the list, so there is no gap between them that
+a compaction could hit.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from typing import TYPE_CHECKING, Final
+
+import grpc
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import (
+    Closed,
+    CompactedError,
+    DeadlineExceeded,
+    EtcdError,
+    PermissionDenied,
+    ResourceExhausted,
+    Unavailable,
+    Unimplemented,
+)
+from etcdpy.client.keys import bounds
+from etcdpy.client.watch_stream import Stage, WatchStream
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.client.caller import Caller
+    from etcdpy.client.keys import Keys
+    from etcdpy.client.retry import Backoff
+    from etcdpy.client.settings import Endpoint
+    from etcdpy.client.watch_stream import ReceivedBatch, WatchState
+
+# The first page shows how large the values are. Later pages aim at `PAGE_BYTES`.
+FIRST_PAGE_KEYS: Final = 100
+PAGE_KEYS_MAX: Final = 20_000
+PAGE_BYTES: Final = 4 << 20
+# From these patch releases on, the response to a progress request never overtakes events.
+_ORDERED_PROGRESS_SINCE: Final = {(3, 4): 31, (3, 5): 13}
+_CHECK_INTERVAL_S_MIN: Final = 0.05
+
+
+class ViewStream(WatchStream):
+    """The stream of one view. Its watches end when it breaks, instead of resuming on the next stream.
+
+    A view has a stream of its own, since a member answers a progress request only if no watch of the stream
+    is behind, and the answer goes to all of them.
+
+    Attributes:
+        endpoint: where the stream was opened last.
+    """
+
+    def __init__(self, caller: Caller) -> None:
+        super().__init__(caller)
+        self.endpoint = caller.current_endpoint
+
+    async def _run_stream(self, target: Endpoint, backoff: Backoff) -> EtcdError | None:
+        self.endpoint = target
+        error = await super()._run_stream(target, backoff)
+        with self.lock:
+            if any(watch.was_created for watch in self._watches):
+                self.on_failure(error or Unavailable("the watch has ended", grpc.StatusCode.UNAVAILABLE))
+        return error
+
+
+class Session:
+    """The requests of a view between two failures. Each coroutine raises EtcdError if the session is over.
+
+    Args:
+        stream: a new stream, which the session closes at its end.
+    """
+
+    def __init__(self, stream: ViewStream, keys: Keys) -> None:
+        self.stream = stream
+        self._caller = stream.caller
+        self._key, self._range_end = bounds(keys)
+        settings = self._caller.settings
+        self.check_interval_s = max(settings.keepalive_time / 2, _CHECK_INTERVAL_S_MIN)
+        self._patience_s = settings.keepalive_timeout or None
+        self._is_woken = False
+        self._is_progress_ordered: bool | None = None
+        self._newest = pb.ResponseHeader()
+        """The cluster's id, and the highest term and revision that the member has reported."""
+        self._watch = stream.add(
+            pb.WatchCreateRequest(key=self._key, range_end=self._range_end, fragment=True)
+        )
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether the watch has not ended."""
+        return self._watch.stage is not Stage.ENDED
+
+    async def open(self) -> None:
+        """Wait until a member has created the watch."""
+        self._newest.CopyFrom(await self._wait_created(self._watch))
+
+    async def read_all(self, on_page: Callable[[], None]) -> list[pb.RangeResponse]:
+        """Return all keys as pages, at the revision of the first. The watch has all later changes."""
+        boost = 1
+        while (pages := await self._read_pages(boost, on_page)) is None:
+            boost *= 8  # one page cannot be interrupted by a compaction, so this ends
+        # If the stream still works, no restore has happened since it was opened, nor between two pages.
+        probe = self.stream.add(pb.WatchCreateRequest(key=self._key))
+        try:
+            await self._wait_created(probe)
+        finally:
+            self.stream.cancel(probe)
+        self._check_alive()
+        self._check_revision(pages[0].header.revision)
+        return pages
+
+    async def next_batches(self, timeout: float) -> list[ReceivedBatch]:
+        """Return the batches that have arrived. Wait for one at most `timeout` seconds, or until `wake`."""
+        watch = self._watch
+        await watch.changed.wait_for(lambda: watch.is_ready or self._is_woken, timeout)
+        self._is_woken = False
+        self._check_alive()
+        batches: list[ReceivedBatch] = []
+        with self.stream.lock:
+            while (batch := self.stream.pop_batch(watch)) is not None:
+                batches.append(batch)
+        if batches:
+            self._newest.revision = max(self._newest.revision, batches[-1].revision)
+        return batches
+
+    def wake(self) -> None:
+        """End the wait of `next_batches`."""
+        with self.stream.lock:
+            self._is_woken = True
+            self._watch.changed.notify()
+
+    async def request_progress(self) -> None:
+        """Request a batch without events that has the member's revision, if this member's can be trusted."""
+        if self._is_progress_ordered is None:
+            self._is_progress_ordered = await self._has_ordered_progress()
+        if self._is_progress_ordered:
+            self.stream.request_progress()
+
+    async def check_member(self) -> int:
+        """Return the cluster's revision, read through the watch's member.
+
+        This fails if that member is frozen, cut off or far behind. It also notices a restore behind a proxy,
+        which keeps the stream open.
+        """
+        request = pb.RangeRequest(key=self._key, count_only=True)
+        endpoint = self.stream.endpoint.text
+        response = await self._caller.call(rpcs.RANGE, request, timeout=self._patience_s, endpoint=endpoint)
+        header, newest = response.header, self._newest
+        self._check_revision(header.revision)
+        if newest.cluster_id and (
+            header.cluster_id != newest.cluster_id or header.raft_term < newest.raft_term
+        ):
+            raise Unavailable("the endpoint now leads to another cluster", grpc.StatusCode.UNAVAILABLE)
+        newest.CopyFrom(header)
+        return header.revision
+
+    def close(self) -> None:
+        """Cancel the watch, which closes the stream."""
+        self.stream.cancel(self._watch)
+
+    async def _wait_created(self, watch: WatchState) -> pb.ResponseHeader:
+        await watch.changed.wait_for(lambda: watch.was_created or watch.is_ready, self._patience_s)
+        if watch.header is not None:
+            return watch.header
+        self._check_alive()
+        text = f"{self.stream.endpoint.text} has not created the watch in time"
+        raise (
+            watch.error or self.stream.last_error or DeadlineExceeded(text, grpc.StatusCode.DEADLINE_EXCEEDED)
+        )
+
+    async def _read_pages(self, boost: int, on_page: Callable[[], None]) -> list[pb.RangeResponse] | None:
+        """Read all keys in pages of `boost` times the usual size. Return None after a compaction."""
+        request = pb.RangeRequest(key=self._key, range_end=self._range_end, limit=FIRST_PAGE_KEYS * boost)
+        pages: list[pb.RangeResponse] = []
+        keys_max = math.inf
+        while True:
+            self._check_alive()
+            try:
+                page = await self._caller.call(rpcs.RANGE, request)
+            except CompactedError:
+                if boost > PAGE_KEYS_MAX:
+                    raise
+                return None
+            except ResourceExhausted:  # the response exceeds `max_message_bytes`
+                if request.limit == 1:
+                    raise
+                keys_max = request.limit = request.limit // 2
+                continue
+            pages.append(page)
+            on_page()
+            if not page.more:
+                return pages
+            fitting = min(len(page.kvs) * PAGE_BYTES // page.ByteSize() + 1, PAGE_KEYS_MAX)
+            request.limit = int(min(fitting * boost, keys_max))
+            request.key, request.revision = page.kvs[-1].key + b"\0", pages[0].header.revision
+
+    async def _has_ordered_progress(self) -> bool:
+        endpoint = self.stream.endpoint.text
+        try:
+            status = await self._caller.call(
+                rpcs.STATUS, pb.StatusRequest(), timeout=self._patience_s, endpoint=endpoint
+            )
+        except PermissionDenied:
+            return True  # the older releases answer every user
+        except Unimplemented:
+            return False
+        major, minor, patch = (int(part) for part in [*re.findall(r"\d+", status.version), 0, 0, 0][:3])
+        return (major, minor) > (3, 5) or patch >= _ORDERED_PROGRESS_SINCE.get((major, minor), math.inf)
+
+    def _check_alive(self) -> None:
+        if not self.is_alive:
+            raise self._watch.error or Closed("the view is closed")
+
+    def _check_revision(self, revision: int) -> None:
+        """Raise an error if a linearizable read has returned a revision before one that was seen already."""
+        if revision < self._newest.revision:
+            text = f"the cluster has gone back from revision {self._newest.revision} to {revision}"
+            raise Unavailable(text, grpc.StatusCode.UNAVAILABLE)
+        self._newest.revision = revision

@@ -1,0 +1,160 @@
+"""The contents of a view at one revision.
+
+A snapshot never changes, so reading needs no lock and cannot see half a transaction. The next snapshot shares
+a large dictionary with it and copies only a small one with the recent changes. When that has grown, both are
+merged. A change thus costs about the square root of the number of keys in copied pointers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from math import isqrt
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.client.keys import Key
+    from etcdpy.client.results import KeyValue
+
+T = TypeVar("T")
+D = TypeVar("D")
+
+
+@dataclass(slots=True, eq=False)
+class Entry:
+    """A key as it is stored, with its decoded value or with the exception that decoding has raised."""
+
+    kv: KeyValue
+    value: Any
+    error: Exception | None = None
+
+
+Transition = tuple[Entry | None, Entry | None, int]
+"""The entry of one key before and after a change, None if it does not exist, and the change's revision."""
+
+
+class ViewSnapshot(Mapping[bytes, T], Generic[T]):
+    """The keys of a view at one revision: a mapping that never changes, in key order.
+
+    Keys are bytes; text is accepted for look-ups. Keys whose values cannot be decoded are only in `errors`.
+    """
+
+    __slots__ = ("_base", "_errors", "_length", "_recent", "_revision", "_sorted")
+
+    def __init__(
+        self, revision: int, base: dict[bytes, Entry], recent: dict[bytes, Entry | None], length: int
+    ) -> None:
+        self._revision = revision
+        self._base = base
+        self._recent = recent
+        """Replaces entries of `_base`. None stands for a deleted key."""
+        self._length = length
+        self._sorted: list[bytes] | None = None
+        self._errors: dict[bytes, Exception] | None = None
+
+    @property
+    def revision(self) -> int:
+        """The revision at which the store had exactly these keys and values."""
+        return self._revision
+
+    @property
+    def errors(self) -> dict[bytes, Exception]:
+        """The keys whose values cannot be decoded, each with the exception that `decode` has raised."""
+        if self._errors is None:
+            self._errors = {key: one.error for key, one in self._entries().items() if one.error is not None}
+        return dict(self._errors)
+
+    def kv(self, key: Key) -> KeyValue | None:
+        """Return a key as it is stored, with its revisions and its lease; None if it does not exist."""
+        entry = self._find(key)
+        return None if entry is None else replace(entry.kv)
+
+    @overload
+    def get(self, key: Key, /) -> T | None: ...
+    @overload
+    def get(self, key: Key, /, default: D) -> T | D: ...
+    def get(self, key: Key, /, default: object = None) -> object:
+        """Return the value of a key, or `default` if it does not exist or cannot be decoded."""
+        entry = self._find(key)
+        return default if entry is None or entry.error is not None else entry.value
+
+    def __getitem__(self, key: Key) -> T:
+        entry = self._find(key)
+        if entry is None or entry.error is not None:
+            raise KeyError(key) from None if entry is None else entry.error
+        value: T = entry.value
+        return value
+
+    def __contains__(self, key: object) -> bool:
+        entry = self._find(key) if isinstance(key, str | bytes) else None
+        return entry is not None and entry.error is None
+
+    def __iter__(self) -> Iterator[bytes]:
+        if self._sorted is None:
+            self._sorted = sorted(key for key, entry in self._entries().items() if entry.error is None)
+        return iter(self._sorted)
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __repr__(self) -> str:
+        return f"<ViewSnapshot of {self._length} keys at revision {self._revision}>"
+
+    def _find(self, key: Key) -> Entry | None:
+        if isinstance(key, str):
+            key = key.encode()
+        return self._recent[key] if key in self._recent else self._base.get(key)
+
+    def _entries(self) -> dict[bytes, Entry]:
+        """Return all entries. The result must not be changed."""
+        return _merge(self._base, self._recent) if self._recent else self._base
+
+
+def snapshot_of(revision: int, entries: dict[bytes, Entry]) -> ViewSnapshot[Any]:
+    """Return a snapshot that takes over these entries."""
+    return ViewSnapshot(revision, entries, {}, sum(entry.error is None for entry in entries.values()))
+
+
+def next_snapshot(
+    snapshot: ViewSnapshot[T], revision: int, writes: list[tuple[bytes, Entry | None, int]]
+) -> tuple[ViewSnapshot[T], list[Transition]]:
+    """Return the snapshot after some writes, and what they have changed.
+
+    Args:
+        writes: each has the key, the new entry or None for a deletion, and the revision.
+    """
+    base, recent, length = snapshot._base, snapshot._recent.copy(), snapshot._length
+    transitions: list[Transition] = []
+    for key, new, written_at in writes:
+        old = recent[key] if key in recent else base.get(key)
+        recent[key] = new
+        length += (new is not None and new.error is None) - (old is not None and old.error is None)
+        if old is not new:
+            transitions.append((old, new, written_at))
+    if len(recent) > isqrt(2 * len(base)):
+        base, recent = _merge(base, recent), {}
+    return ViewSnapshot(revision, base, recent, length), transitions
+
+
+def differences(before: ViewSnapshot[T], after: ViewSnapshot[T]) -> list[Transition]:
+    """Return one transition for each key that differs between two snapshots, ordered by revision."""
+    old, new = before._entries(), after._entries()
+    found: list[Transition] = [
+        (previous, entry, entry.kv.mod_revision)
+        for key, entry in new.items()
+        if (previous := old.get(key)) is not entry and (previous is None or previous.kv != entry.kv)
+    ]
+    found += [(entry, None, after.revision) for key, entry in old.items() if key not in new]
+    return sorted(found, key=lambda transition: transition[2])
+
+
+def _merge(base: dict[bytes, Entry], recent: dict[bytes, Entry | None]) -> dict[bytes, Entry]:
+    merged = base.copy()
+    for key, entry in recent.items():
+        if entry is None:
+            merged.pop(key, None)
+        else:
+            merged[key] = entry
+    return merged

@@ -1,0 +1,91 @@
+"""Service discovery: registrations last, and both sides use the keys and values of etcd's Go client."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdpy.client import AsyncClient, Client, Instance, discovery, prefix
+from tests.support.waiting import eventually
+
+WAIT_S = 30
+
+
+@pytest.fixture
+def client(connect_running, either_server, monkeypatch):
+    monkeypatch.setattr(discovery, "LOOK_INTERVAL_S", 0.02)
+    client = connect_running(either_server.endpoint, timeout=WAIT_S)
+    client.delete(prefix(""))
+    return client
+
+
+def test_addresses_are_followed(client):
+    client.put("web2/other", '{"Addr":"other:1"}')
+    with client.discover("web") as service, client.register("web", "b:80") as registration:
+        assert (registration.key, client.get("web/b:80").value) == (
+            b"web/b:80",
+            b'{"Op":0,"Addr":"b:80","Metadata":null}',
+        )
+        eventually(lambda: registration.is_registered)
+        with client.register("web", "a:80", name="first", metadata={"zone": 1}):
+            eventually(lambda: service.addresses == ["a:80", "b:80"])
+            assert service["web/first"] == Instance("a:80", {"zone": 1})
+        assert client.get("web/first").kv is None
+        eventually(lambda: service.addresses == ["b:80"])
+    assert (registration.is_registered, client.get(prefix("web/")).count) == (False, 0)
+
+
+def test_values_of_other_programs(client):
+    values = {"a": '{"addr":"a:1"}', "b": '{"ADDR":"a:1","more":1}', "c": "c:1", "d": "[]", "e": '{"Addr":5}'}
+    for name, value in values.items():
+        client.put(f"web/{name}", value)
+    with client.discover("web") as service:
+        assert (service.addresses, sorted(service.errors)) == (["a:1"], [b"web/c", b"web/d", b"web/e"])
+
+
+def test_registers_again_after_a_loss(client, either_server, clock):
+    def is_written_after(revision):
+        kv = other.get("web/a:1").kv
+        return kv is not None and kv.mod_revision > revision and kv.lease and b"a:1" in kv.value
+
+    with Client(either_server.endpoint) as other, client.register("web", "a:1", ttl=600) as registration:
+        for lose in (
+            lambda kv: other.delete(kv.key),
+            lambda kv: other.revoke(kv.lease),
+            lambda kv: other.put(kv.key, kv.value),
+            lambda kv: other.put(kv.key, "garbage", lease=kv.lease),
+            lambda _: clock.advance(601),
+        ):
+            kv = other.get("web/a:1").kv
+            lose(kv)
+            eventually(lambda kv=kv: is_written_after(kv.mod_revision) and registration.is_registered)
+        assert other.get("web/a:1").kv.lease != kv.lease
+
+
+def test_two_registrations_of_one_address_do_not_fight(client):
+    with client.register("web", "a:1") as first, client.register("web", "a:1") as second:
+        kv = client.get("web/a:1").kv
+        eventually(lambda: first._follower.snapshot.kv(kv.key) == kv)
+        assert (kv.version, first._needs_write(), second._needs_write()) == (2, False, False)
+        second.close()
+        eventually(lambda: client.get("web/a:1").kv.lease != kv.lease)
+    assert client.get("web/a:1").kv is None
+
+
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+@pytest.mark.parametrize(
+    ("arguments", "error", "text"),
+    [
+        ({"service": ""}, ValueError, "`service` is empty"),
+        ({"service": prefix("web")}, TypeError, "`service` is str or bytes, not KeyRange"),
+        ({"address": ("a", 1)}, TypeError, "`address` is a text"),
+        ({"address": "", "name": "a"}, ValueError, "`address` is empty"),
+        ({"name": ""}, ValueError, "`name` is empty"),
+        ({"metadata": {1, 2}}, TypeError, "metadata cannot be stored as JSON"),
+        ({"metadata": float("nan")}, ValueError, "metadata cannot be stored as JSON"),
+        ({"ttl": 0.5}, TypeError, "`ttl`"),
+        ({"ttl": 0}, ValueError, "`ttl`"),
+    ],
+)
+def test_wrong_arguments_fail_at_the_call(kind, arguments, error, text):
+    with pytest.raises(error, match=text):
+        kind("127.0.0.1:1").register(**{"service": "web", "address": "a:1", **arguments})
