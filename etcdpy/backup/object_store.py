@@ -12,6 +12,7 @@ from urllib.parse import quote
 from etcdpy.backup.errors import BackupError, MissingError, SettingError, StoreError
 from etcdpy.backup.location import import_extra
 from etcdpy.redaction import HIDDEN, hide_in_message, looks_secret
+from etcdpy.text_input import unwrap
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -27,11 +28,23 @@ REQUEST_TIMEOUT: Final = timedelta(seconds=60)
 RETRIES: Final = {"max_retries": 3, "retry_timeout": timedelta(seconds=10)}
 REASON_LENGTH_MAX: Final = 400
 SECRET_LENGTH_MIN: Final = 4  # hiding a shorter value would hide parts of all words
-# The class in `obstore.store`, its name for the endpoint, and the variables that also set the endpoint.
-_KINDS: Final = {
-    "s3": ("S3Store", "endpoint", ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")),
-    "gs": ("GCSStore", "base_url", ("GOOGLE_BASE_URL",)),
-    "az": ("AzureStore", "endpoint", ("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT")),
+_CLASSES: Final = {"s3": "S3Store", "gs": "GCSStore", "az": "AzureStore"}
+# The library reads these variables too, but it keeps the line end or the quotes that a file of secrets adds.
+_VARIABLES: Final[dict[str, dict[str, tuple[str, ...]]]] = {
+    "s3": {
+        "endpoint": ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
+        "region": ("AWS_REGION", "AWS_DEFAULT_REGION"),
+        "access_key_id": ("AWS_ACCESS_KEY_ID",),
+        "secret_access_key": ("AWS_SECRET_ACCESS_KEY",),
+        "session_token": ("AWS_SESSION_TOKEN",),
+    },
+    "gs": {"endpoint": ("GOOGLE_BASE_URL",), "application_credentials": ("GOOGLE_APPLICATION_CREDENTIALS",)},
+    "az": {
+        "endpoint": ("AZURE_STORAGE_ENDPOINT",),
+        "account_name": ("AZURE_STORAGE_ACCOUNT_NAME",),
+        "account_key": ("AZURE_STORAGE_ACCOUNT_KEY",),
+        "sas_key": ("AZURE_STORAGE_SAS_KEY",),
+    },
 }
 
 
@@ -43,19 +56,19 @@ class ObjectStore:
     def __init__(self, location: Location) -> None:
         self.url = location.url
         self._library = import_extra("obstore", f"a backup URL with {location.scheme}://")
-        class_name, endpoint_key, variables = _KINDS[location.scheme]
-        settings = {endpoint_key: location.endpoint, "region": location.region}
-        if location.scheme == "s3" and "AWS_ENDPOINT_URL_S3" in os.environ:
-            settings["aws_endpoint_url_s3"] = location.endpoint  # it would win against `endpoint`
+        settings = _settings(location)
         options: dict[str, object] = {"connect_timeout": CONNECT_TIMEOUT, "timeout": REQUEST_TIMEOUT}
-        endpoint = location.endpoint or next(filter(None, map(os.environ.get, variables)), "")
-        if endpoint.startswith("http://"):
+        if settings.get("endpoint", "").startswith("http://"):
             options["allow_http"] = True
+        if "endpoint" in settings and location.scheme == "gs":
+            settings["base_url"] = settings.pop("endpoint")
+        if "endpoint" in settings and location.scheme == "s3":
+            settings["aws_endpoint_url_s3"] = settings["endpoint"]  # its variable would win against the URL
         with _explained(f"cannot use {self.url}", SettingError):
-            self._store = getattr(self._library.store, class_name)(
+            self._store = getattr(self._library.store, _CLASSES[location.scheme])(
                 location.bucket,
                 prefix=location.path or None,
-                config={name: value for name, value in settings.items() if value},
+                config=settings,
                 client_options=options,
                 retry_config=RETRIES,
             )
@@ -135,6 +148,18 @@ class _PartUpload:
                 self._store.delete(self._name)
 
 
+def _settings(location: Location) -> dict[str, str]:
+    """Return the options of the URL, and else the values of the variables."""
+    settings = {"endpoint": location.endpoint, "region": location.region}
+    for setting, variables in _VARIABLES[location.scheme].items():
+        for variable in variables:
+            value = unwrap(os.environ.get(variable, ""))
+            if not value.isprintable():
+                raise SettingError(f"{variable} contains a control character or an invisible one")
+            settings[setting] = settings.get(setting) or value
+    return {name: value for name, value in settings.items() if value}
+
+
 @contextmanager
 def _explained(failure: str, kind: type[BackupError] = StoreError) -> Iterator[None]:
     """Replace an error of the library, whose text may contain credentials."""
@@ -160,6 +185,6 @@ def _reason(text: str) -> str:
         text += f" ({cause[1] or cause[2].replace('(', ': ')})"
     for name, value in os.environ.items():
         is_secret = name.startswith(("AWS_", "AZURE_", "GOOGLE_")) and looks_secret(name)
-        if is_secret and len(secret := value.strip()) >= SECRET_LENGTH_MIN:
+        if is_secret and len(secret := unwrap(value)) >= SECRET_LENGTH_MIN:
             text = text.replace(secret, HIDDEN).replace(quote(secret, safe=""), HIDDEN)
     return " ".join(text.split())[:REASON_LENGTH_MAX]

@@ -150,6 +150,21 @@ def built_kubernetes_tests(package: str = ".") -> Path:
     return path
 
 
+def conda_program(name: str, package: str) -> str:
+    """Return a program of the system, or else install its package from conda-forge into the cache."""
+    check_marker(name)
+    if path := shutil.which(name):
+        return path
+    with locked_cache() as cache:
+        prefix = cache / package
+        if not (prefix / "complete").exists():
+            shutil.rmtree(prefix, ignore_errors=True)
+            command = [installed_program("micromamba"), "create", "--quiet", "--yes", f"--prefix={prefix}"]
+            subprocess.run([*command, "--override-channels", "--channel=conda-forge", package], check=True)
+            (prefix / "complete").touch()
+    return str(prefix / "bin" / name)
+
+
 @contextlib.contextmanager
 def locked_cache() -> Iterator[Path]:
     """Lock the directory of built programs and yield it. Other processes wait for the lock."""
