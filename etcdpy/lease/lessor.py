@@ -146,6 +146,7 @@ class Lessor:
     Attributes:
         is_primary: whether the lessor has deadlines: true between `promote` and `demote`.
         lease_by_key: the lease id of each attached key. Only the lessor changes it.
+        ttl_min_s: shorter TTLs are raised to this.
         is_loading: whether stored leases or keys are missing. No entry may be applied until they are read.
         visited: counts the leases, keys and queue entries that loops have visited, for the simulator.
     """
@@ -164,7 +165,7 @@ class Lessor:
         self.visited = 0
         self.metrics = LeaseMetrics() if metrics is None else metrics
         self._backend = backend
-        self._ttl_min_s = ttl_min_s
+        self.ttl_min_s = ttl_min_s
         self._retry_s = retry_s
         self._checkpoint_interval_s = checkpoint_interval_s
         self._leases: dict[int, Lease] = {}
@@ -257,7 +258,7 @@ class Lessor:
             raise LeaseTTLTooLarge(f"TTL {ttl} s is above {TTL_MAX_S} s")
         if lease_id in self._leases:
             raise LeaseExists(f"lease {lease_id:x} exists")
-        lease = Lease(self._timing, lease_id, max(ttl, self._ttl_min_s))
+        lease = Lease(self._timing, lease_id, max(ttl, self.ttl_min_s))
         self._leases[lease_id] = lease
         self.metrics.granted += 1
         self.metrics.ttls_s.observe(lease.ttl)
@@ -520,5 +521,5 @@ class Lessor:
             raise LeaseError(f"stored lease {key.hex()} cannot be read: {error}") from error
         if stored.ID == NO_LEASE or _LEASE_KEY.pack(stored.ID) != key:
             raise LeaseError(f"stored lease {key.hex()} has the id {stored.ID:x}")
-        ttl = max(stored.TTL, self._ttl_min_s)
+        ttl = max(stored.TTL, self.ttl_min_s)
         self._leases[stored.ID] = Lease(self._timing, stored.ID, ttl, stored.RemainingTTL)

@@ -79,6 +79,15 @@ class Platform:
     volume_of: Callable[[Path], Volume | None] = volume_of
 
 
+class StatePlatform(Protocol):
+    """The part of a `Platform` that the replicated state needs. The replay of a backup has no more."""
+
+    tokens: Tokens
+    scheduler: Scheduler
+    limits: Limits
+    extension: type[Extension]
+
+
 class Timer(Protocol):
     """Runs callbacks on the event loop after a delay."""
 

@@ -20,11 +20,11 @@ from typing import TYPE_CHECKING, Final
 from etcdpy import wal
 from etcdpy.commandline.errors import CommandError
 from etcdpy.fsync import sync_path
+from etcdpy.interruption import DeferredSignals
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
 from etcdpy.raft import codec as raft_codec
 from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
-from etcdpy.utl.interruption import DeferredSignals
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.logs.logger import Logger
     from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
-    from etcdpy.server.platform import Limits, Platform
+    from etcdpy.server.platform import Limits, Platform, StatePlatform
     from etcdpy.server.startup.databases import Databases
 
 BOOTSTRAP_TERM = 1
@@ -310,7 +310,9 @@ def _open_backend_at(databases: Databases, snapshot_index: int) -> Backend:
     return backend
 
 
-def build_state(config: Config, backend: Backend, platform: Platform, replaced: State | None = None) -> State:
+def build_state(
+    config: Config, backend: Backend, platform: StatePlatform, replaced: State | None = None
+) -> State:
     """Return the state on top of a backend. It takes over the watchers and counters of a replaced state."""
     store_metrics = None if replaced is None else replaced.store.metrics
     rows_max = platform.scheduler.rows_max

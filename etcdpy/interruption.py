@@ -15,7 +15,7 @@ __all__ = ["DeferredSignals"]
 SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
-class Interrupted(BaseException):
+class Interrupted(KeyboardInterrupt):
     """A signal has arrived. It takes its usual effect at the end of `DeferredSignals`."""
 
 

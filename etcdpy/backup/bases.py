@@ -1,0 +1,111 @@
+"""Turns a base of an archive into a temporary database, in the way in which a follower gets a snapshot."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import TYPE_CHECKING, Protocol
+
+from etcdpy import bolt
+from etcdpy.backend import NAMES, Backend, Bucket
+from etcdpy.backup.applying import finish_compactions, offline_state
+from etcdpy.backup.errors import DamagedError
+from etcdpy.raft.messages import ConfState, Snapshot
+from etcdpy.server.snapshots import (
+    CONSISTENT_INDEX,
+    LOCK_SUFFIX,
+    BadSnapshot,
+    IncomingFile,
+    ReceivedDatabases,
+)
+from etcdpy.v2.extension import V2Extension
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from etcdpy.backup.archive import Archive
+    from etcdpy.backup.format import BaseManifest
+    from etcdpy.server.state import State
+
+__all__ = ["ShowProgress", "no_progress", "opened_base", "temporary_backend", "unpacked_base"]
+
+
+class Advancing(Protocol):
+    def advance(self, amount: int) -> None: ...
+
+
+class ShowProgress(Protocol):
+    """Shows the progress of one step during a `with` block, like `commandline.progress.Progress`."""
+
+    def __call__(
+        self, label: str, total: int = 0, *, in_bytes: bool = True
+    ) -> AbstractContextManager[Advancing]: ...
+
+
+class _Silent:
+    def advance(self, amount: int) -> None:
+        """Do nothing."""
+
+
+def no_progress(label: str, total: int = 0, *, in_bytes: bool = True) -> AbstractContextManager[Advancing]:
+    """The default `ShowProgress`: shows nothing."""
+    return nullcontext(_Silent())
+
+
+@contextmanager
+def opened_base(
+    archive: Archive, base: BaseManifest, directory: Path, progress: ShowProgress
+) -> Iterator[State]:
+    """Yield the state of a base, in a database that is removed afterwards. Raises DamagedError."""
+    databases = ReceivedDatabases(directory)
+    head = Snapshot(base.index, base.term, ConfState(), archive.read_v2(base))
+    with (
+        unpacked_base(archive, base, directory, progress) as file,
+        progress("Indexing the base", in_bytes=False),
+    ):
+        databases.convert(file, head, V2Extension)
+    with temporary_backend(databases.path(base.index)) as backend:
+        state = offline_state(backend, base.lease_ttl_min_s)
+        _check_fits(base, "revision", state.store.revision, base.revision)
+        finish_compactions(state)
+        yield state
+
+
+@contextmanager
+def unpacked_base(
+    archive: Archive, base: BaseManifest, directory: Path, progress: ShowProgress
+) -> Iterator[IncomingFile]:
+    """Yield the snapshot of a base in a file without a name. Errors in its pages become DamagedError."""
+    with IncomingFile(directory) as file:
+        with progress("Reading the base", base.snapshot.content_bytes) as shown:
+
+            def write(piece: bytes) -> None:
+                file.write(piece)
+                shown.advance(len(piece))
+
+            archive.read_base(base, write)
+        file.end()
+        try:
+            with file.open() as reader:
+                index = dict(reader.items(NAMES[Bucket.META])).get(CONSISTENT_INDEX, b"")
+            _check_fits(base, "index", int.from_bytes(index, "big"), base.index)
+            yield file
+        except (BadSnapshot, bolt.BoltError, ValueError) as error:
+            raise DamagedError(base.name_of(base.snapshot), f"is not a valid snapshot: {error}") from error
+
+
+@contextmanager
+def temporary_backend(path: Path) -> Iterator[Backend]:
+    """Open or create a database that is never synced, and remove it at the end."""
+    backend = Backend.open(path, sync=False)
+    try:
+        yield backend
+    finally:
+        backend.abandon()
+        path.unlink(missing_ok=True)
+        path.with_name(path.name + LOCK_SUFFIX).unlink(missing_ok=True)
+
+
+def _check_fits(base: BaseManifest, what: str, found: int, listed: int) -> None:
+    if found != listed:
+        raise DamagedError(base.name_of(base.snapshot), f"has {what} {found}, but its manifest says {listed}")

@@ -1,0 +1,75 @@
+"""The moment to which an archive is replayed, and the files that lead to it.
+
+Many entries raise no revision: lease grants, users, compactions. The state *at revision N* is the one right
+after the entry that has made N, so it does not depend on what is archived later. An index also names the
+moments between two revisions.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING
+
+from etcdpy.backup.catalog import Choice
+from etcdpy.backup.errors import NotRestorableError, SettingError
+from etcdpy.text_input import unwrap
+
+if TYPE_CHECKING:
+    from etcdpy.backup.catalog import TimelineCatalog
+
+__all__ = ["Moment", "choose_files", "parse_time"]
+
+
+@dataclass(frozen=True, slots=True)
+class Moment:
+    """A revision, a time or an index; without any, the newest state. An index must have a given revision."""
+
+    revision: int | None = None
+    time_ns: int | None = None
+    index: int | None = None
+
+
+def parse_time(text: str) -> int:
+    """Return the nanoseconds since 1970 of a time in RFC 3339. Raises SettingError, also without a zone."""
+    example = "such as 2026-01-31T14:05:00Z or 2026-01-31T15:05:00+01:00"
+    plain = re.sub(r" *(UTC|GMT)$", "Z", unwrap(text).upper())
+    plain = re.sub(r" +(?=[+-]\d\d:?\d\d$)", "", plain)
+    try:
+        moment = datetime.fromisoformat(plain)
+    except ValueError:
+        raise SettingError(f"{text!r} is not a time {example}") from None
+    if moment.tzinfo is None:
+        raise SettingError(f"the time {text!r} needs a time of day with a zone, {example}")
+    nanoseconds = re.search(r"[.,]\d{6}(\d{1,3})", plain)  # `datetime` drops them
+    microseconds = (moment - datetime.fromtimestamp(0, UTC)) // timedelta(microseconds=1)
+    return 1000 * microseconds + (int(nanoseconds[1].ljust(3, "0")) if nanoseconds else 0)
+
+
+def choose_files(timeline: TimelineCatalog, moment: Moment) -> Choice:
+    """Return the base and the end of the log for a moment. Raises NotRestorableError."""
+    if moment.index is not None:
+        return _choose_index(timeline, moment.index, moment.revision or 0)
+    if moment.revision is not None:
+        return _choose_revision(timeline, moment.revision)
+    return timeline.choose(time_ns=moment.time_ns)
+
+
+def _choose_revision(timeline: TimelineCatalog, revision: int) -> Choice:
+    """Start before the revision if possible, because a base that has it may have later entries, too."""
+    with suppress(NotRestorableError):
+        before = timeline.choose(revision=revision - 1)
+        header = timeline.covering(before.last_index)
+        if header is not None and header.revision_after >= revision:
+            return Choice(before.base, revision, header.last_index)
+    base = next((one for one in timeline.bases if one.revision == revision), None)
+    return timeline.choose(revision=revision) if base is None else Choice(base, revision, base.index)
+
+
+def _choose_index(timeline: TimelineCatalog, index: int, revision: int) -> Choice:
+    base = next((one for one in reversed(timeline.bases) if one.index <= index), None)
+    if base is None or (base.index < index and timeline.covering(index) is None):
+        raise NotRestorableError(f"the entry with index {index} cannot be restored\n{timeline.describe()}")
+    return Choice(base, revision, index)

@@ -1,0 +1,157 @@
+"""Rebuilds the state that a cluster had at a moment: a base, and the archived entries after it."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from etcdpy.backend import BackendError
+from etcdpy.backup.applying import NO_LIMIT, apply_entries
+from etcdpy.backup.bases import no_progress, opened_base
+from etcdpy.backup.errors import BackupError, DamagedError, NotRestorableError, WrongKeyError
+from etcdpy.backup.moments import choose_files
+from etcdpy.backup.workspace import workspace
+from etcdpy.server.errors import UnreadableEntry
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from etcdpy.backup.bases import ShowProgress
+    from etcdpy.backup.catalog import Choice, TimelineCatalog
+    from etcdpy.backup.format import BaseManifest, Mark, SegmentHeader
+    from etcdpy.backup.moments import Moment
+    from etcdpy.mvcc import Store
+    from etcdpy.raft.messages import Entry
+    from etcdpy.server.state import State
+
+__all__ = ["Replay", "apply_segment", "explained_failures", "replayed"]
+
+
+@dataclass(frozen=True, slots=True)
+class Replay:
+    """The state at a moment. `timeline.problems` has the damaged files that were not needed for it.
+
+    Attributes:
+        directory: has the database, and is removed with everything in it.
+        mark: the first one at the moment or after it, which tells its time.
+        is_after_end: a time was asked for, and the archive ends before it.
+    """
+
+    state: State
+    timeline: TimelineCatalog
+    directory: Path
+    base: BaseManifest
+    mark: Mark
+    is_after_end: bool
+
+    @property
+    def store(self) -> Store:
+        return self.state.store
+
+    @property
+    def revision(self) -> int:
+        return self.state.store.revision
+
+    @property
+    def index(self) -> int:
+        return self.state.backend.consistent_index
+
+
+@contextmanager
+def replayed(
+    timeline: TimelineCatalog,
+    moment: Moment,
+    *,
+    parent: Path | None = None,
+    progress: ShowProgress = no_progress,
+) -> Iterator[Replay]:
+    """Yield the state at a moment. If a base is damaged, start from an older one.
+
+    Args:
+        timeline: from `Catalog(archive).choose_timeline(...)`.
+        parent: where the temporary directory is created; see `workspace`.
+
+    Raises:
+        BackupError: the moment cannot be restored. The text says why, and what can.
+    """
+    choice = choose_files(timeline, moment)
+    replay: Replay | None = None
+    with ExitStack() as stack:
+        with explained_failures(parent):
+            directory = stack.enter_context(workspace(parent))
+            while replay is None:
+                try:
+                    replay = stack.enter_context(_attempt(timeline, moment, choice, directory, progress))
+                except WrongKeyError as error:
+                    raise WrongKeyError(f"{error}\nwith the right keys, {timeline.describe()}") from error
+                except DamagedError as error:
+                    choice = _choose_without(error, timeline, moment, choice)
+        yield replay
+
+
+def apply_segment(
+    state: State, header: SegmentHeader, entries: list[Entry], revision_max: int = NO_LIMIT
+) -> Mark:
+    """Apply entries of a segment. Return its first mark that is not before the last applied one.
+
+    Raises:
+        DamagedError: they cannot be applied, or do not give the revision that they gave on the member.
+    """
+    state.lessor.ttl_min_s = header.lease_ttl_min_s
+    origin = f"It was written by etcdpy {header.release}"
+    try:
+        apply_entries(state, entries, revision_max=revision_max)
+    except UnreadableEntry as error:
+        raise DamagedError(header.name, f"has an entry that this release cannot read. {origin}") from error
+    index, revision = state.backend.consistent_index, state.store.revision
+    mark = next(one for one in header.marks if one.index >= index)
+    if revision > mark.revision or (revision < mark.revision and mark.index == index):
+        problem = f"gives revision {revision} in a replay, but the member had {mark.revision}. {origin}"
+        raise DamagedError(header.name, problem)
+    return mark
+
+
+@contextmanager
+def explained_failures(parent: Path | None) -> Iterator[None]:
+    """Turn the errors of the temporary files in `parent` into BackupError."""
+    try:
+        yield
+    except (OSError, BackendError) as error:
+        reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
+        place = f" in {parent}: {reason}" if parent else f": {reason}. Set TMPDIR to a directory with room"
+        raise BackupError(f"cannot write the temporary files of the replay{place}") from error
+
+
+@contextmanager
+def _attempt(
+    timeline: TimelineCatalog, moment: Moment, choice: Choice, directory: Path, progress: ShowProgress
+) -> Iterator[Replay]:
+    base, mark = choice.base, choice.base.mark
+    revision_max = NO_LIMIT if moment.index or moment.revision is None else moment.revision
+    with opened_base(timeline.archive, base, directory, progress) as state:
+        with progress("Replaying the log", choice.last_index - base.index, in_bytes=False) as shown:
+            for header, entries in timeline.entries(base.index, choice.last_index):
+                mark = apply_segment(state, header, entries, revision_max)
+                shown.advance(len(entries))
+        if choice.revision and state.store.revision != choice.revision:
+            raise NotRestorableError(
+                f"the entry with index {choice.last_index} has revision {state.store.revision}, "
+                f"not {choice.revision}\n{timeline.describe()}"
+            )
+        yield Replay(state, timeline, directory, base, choice.mark or mark, choice.is_after_end)
+
+
+def _choose_without(error: DamagedError, timeline: TimelineCatalog, moment: Moment, failed: Choice) -> Choice:
+    """Return other files for the same moment, or raise NotRestorableError."""
+    is_repeated = error.name in timeline.problems
+    timeline.exclude(error)
+    try:
+        choice = choose_files(timeline, moment)
+    except NotRestorableError:
+        choice = None
+    # A time must not silently become an earlier moment.
+    if choice is None or is_repeated or (failed.mark is not None and choice.last_index != failed.last_index):
+        raise NotRestorableError(f"{error}\n{timeline.describe()}") from error
+    return choice

@@ -1,0 +1,83 @@
+"""The temporary directory of a replay, which holds all data of the cluster without encryption.
+
+Only its owner can read it. It is removed at the end, also after an error or a signal. What `kill -9` or a
+power loss leaves is removed by the next replay in the same place: a directory in use is locked.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import tempfile
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.backend.volume import volume_of
+from etcdpy.interruption import DeferredSignals
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+__all__ = ["PREFIX", "workspace"]
+
+PREFIX: Final = "etcdpy-replay-"
+# `/tmp` is often small or in memory, and `/var/tmp` is missing in some containers.
+USUAL_PLACES: Final = (Path("/var/tmp"), Path("/tmp"))
+
+
+@contextmanager
+def workspace(parent: Path | None = None) -> Iterator[Path]:
+    """Yield a new directory in `parent`. By default that is `TMPDIR`, or the usual place with the most room.
+
+    Raises:
+        OSError: it cannot be created.
+    """
+    parent = parent or _default_parent()
+    _remove_abandoned(parent)
+    with DeferredSignals() as signals:
+        directory, descriptor = _create_locked(parent)
+        try:
+            with signals.interruptible():
+                yield directory
+        finally:
+            shutil.rmtree(directory, ignore_errors=True)
+            os.close(descriptor)
+
+
+def _default_parent() -> Path:
+    if chosen := os.environ.get("TMPDIR"):
+        return Path(chosen)
+    writable = [path for path in USUAL_PLACES if os.access(path, os.W_OK | os.X_OK)]
+    return max(writable, key=_room, default=Path())
+
+
+def _room(directory: Path) -> int:
+    volume = volume_of(directory)
+    return 0 if volume is None else volume.available_bytes
+
+
+def _create_locked(parent: Path) -> tuple[Path, int]:
+    """Create and lock a directory. Another replay may take it for abandoned between the two steps."""
+    while True:
+        directory = Path(tempfile.mkdtemp(prefix=PREFIX, dir=parent))
+        with suppress(FileNotFoundError):
+            descriptor = os.open(directory, os.O_RDONLY)
+            with suppress(OSError):  # without locks, as on NFS, nobody removes it either
+                fcntl.flock(descriptor, fcntl.LOCK_EX)
+            if directory.exists():
+                return directory, descriptor
+            os.close(descriptor)
+
+
+def _remove_abandoned(parent: Path) -> None:
+    for directory in parent.glob(f"{PREFIX}*"):
+        with suppress(OSError):
+            descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+            try:
+                if os.fstat(descriptor).st_uid == os.geteuid():
+                    fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    shutil.rmtree(directory)
+            finally:
+                os.close(descriptor)
