@@ -56,7 +56,7 @@ DATA_DIR = Flag("data-dir", "", "Path to the output data directory", required=Tr
 WAL_DIR = Flag("wal-dir", "", "Path to the WAL directory (use --data-dir if none given)")
 FROM_WAL_DIR = Flag("from-wal-dir", "", "Path to the WAL directory of the source (use --from if none given)")
 
-RESTORE_FLAGS = (
+MEMBER_FLAGS = (
     Flag("data-dir", "", "Path to the output data directory"),
     WAL_DIR,
     Flag(
@@ -75,6 +75,9 @@ RESTORE_FLAGS = (
         "List of this member's peer URLs to advertise to the rest of the cluster",
     ),
     Flag("name", "default", "Human-readable name for this member"),
+)
+RESTORE_FLAGS = (
+    *MEMBER_FLAGS,
     Flag(
         "skip-hash-check",
         False,
@@ -118,12 +121,69 @@ SNAPSHOT = Command(
     ),
 )
 
+IDENTITY = Flag("identity", (), "File with private age keys, for an encrypted archive (repeatable)")
+TIMELINE = Flag("timeline", "", "Id of the timeline (required if the archive has several)")
+MOMENT_FLAGS = (
+    IDENTITY,
+    TIMELINE,
+    Flag("revision", 0, "Stop right after the write that made this revision (default: the newest state)"),
+    Flag("time", "", "Stop at this time, which needs a zone: 2026-01-31T14:05:00Z"),
+    Flag("index", 0, "Stop after this raft entry; leases and users also change between two revisions"),
+)
+
+
+def _backup_command(name: str, short: str, arguments: str, flags: tuple[Flag, ...]) -> Command:
+    def run(words: Sequence[str], options: Options) -> None:
+        # Imported here, so that the other commands do not load the package `backup`.
+        from etcdpy.utl.backup import run_command
+
+        run_command(name, words, options)
+
+    usage = f"{NAME} backup {name} {arguments} [flags]"
+    return Command(name, short, usage=usage, flags=flags, run=run, parents=(NAME, "backup"))
+
+
+BACKUP = Command(
+    "backup",
+    "Reads the archive that members write with --backup-url",
+    parents=(NAME,),
+    is_addition=True,
+    commands=(
+        _backup_command(
+            "export", "Writes the state at a moment as an ordinary snapshot", "<url> <filename>", MOMENT_FLAGS
+        ),
+        _backup_command("list", "Lists the revisions and times that can be restored", "<url>", ()),
+        _backup_command(
+            "restore",
+            "Restores the state at a moment to the data directory of a member of a new cluster",
+            "<url> --data-dir {output dir}",
+            (
+                *MOMENT_FLAGS,
+                *MEMBER_FLAGS,
+                Flag(
+                    "bump-revision",
+                    0,
+                    "How much to increase the restored revision (default: to a billion above all timelines)",
+                    unsigned=True,
+                ),
+            ),
+        ),
+        _backup_command(
+            "verify",
+            "Checks every file, replays the log and compares the result with the next base",
+            "<url>",
+            (IDENTITY, Flag("timeline", "", "Id of the timeline (default: all)")),
+        ),
+    ),
+)
+
 ROOT = Command(
     NAME,
     "An administrative command line tool for the files of stopped members",
     flags=(TIMEOUT, WRITE_OUT),
     commands=(
         SNAPSHOT,
+        BACKUP,
         Command(
             "completion",
             "Generate completion script",

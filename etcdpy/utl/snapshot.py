@@ -36,13 +36,14 @@ from etcdpy.utl.lock import lock_database
 from etcdpy.utl.output import ResultValue, check_format, log_info, print_result
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
     from etcdpy.cluster.bootstrap import Cluster
     from etcdpy.commandline.parser import Options
     from etcdpy.server.startup.bootstrap import Layout
+    from etcdpy.utl.database import Contents
 
-__all__ = ["restore", "status"]
+__all__ = ["read_member_flags", "restore", "status", "write_member"]
 
 
 def status(arguments: Sequence[str], options: Options) -> None:
@@ -122,14 +123,19 @@ def _read_options(file: Path, options: Options) -> RestoreOptions:
     bump = options.number("bump-revision")
     if options.is_set("mark-compacted") != (bump > 0):
         raise CommandError("--mark-compacted required if --revision-bump > 0", EXIT_BAD_ARGUMENTS)
+    cluster, layout = read_member_flags(options)
+    map_bytes = options.number("initial-memory-map-size")
+    return RestoreOptions(file, layout, cluster, options.is_set("skip-hash-check"), bump, map_bytes)
+
+
+def read_member_flags(options: Options) -> tuple[Cluster, Layout]:
+    """Return the new cluster and the directories that the flags of a restore describe."""
     advertised = parse_urls(options.text("initial-advertise-peer-urls").split(","))
     urls_by_name = parse_initial_cluster(options.text("initial-cluster"))
     name = options.text("name")
     cluster = new_cluster(urls_by_name, options.text("initial-cluster-token"), name)
     check_advertised_urls(advertised, urls_by_name, name, _resolve)
-    layout = resolve_layout(options.text("data-dir") or f"{name}.etcd", options.text("wal-dir"))
-    map_bytes = options.number("initial-memory-map-size")
-    return RestoreOptions(file, layout, cluster, options.is_set("skip-hash-check"), bump, map_bytes)
+    return cluster, resolve_layout(options.text("data-dir") or f"{name}.etcd", options.text("wal-dir"))
 
 
 def _resolve(url: str) -> str:
@@ -140,15 +146,25 @@ def _resolve(url: str) -> str:
 
 
 def _restore(settings: RestoreOptions, staging: Layout) -> None:
-    cluster = settings.cluster
+    needs_digest = not settings.skip_digest_check
+    with open_backup(settings.file, needs_digest=needs_digest, directory=staging.data_dir) as contents:
+        write_member(contents, staging, settings.cluster, settings.bump)
+
+
+def write_member(
+    contents: Contents,
+    staging: Layout,
+    cluster: Cluster,
+    bump: int,
+    v2_rows: Iterable[tuple[bytes, bytes]] = (),
+) -> None:
+    """Write the database and the log of the local member of a new cluster. See `write_database`."""
     members = {member.id: member for member in cluster.members}
     head = Snapshot(
         len(members), BOOTSTRAP_TERM, ConfState(voters=sorted(members)), dump_store(ClusterState(members))
     )
-    needs_digest = not settings.skip_digest_check
-    with open_backup(settings.file, needs_digest=needs_digest, directory=staging.data_dir) as contents:
-        position = Position(head.index, head.term)
-        write_database(contents, staging.backend, position, ClusterState(members), bump=settings.bump)
+    position = Position(head.index, head.term)
+    write_database(contents, staging.backend, position, ClusterState(members), bump=bump, v2_rows=v2_rows)
     log = create_log(staging, Identity(cluster.local.id, cluster.id))
     state = HardState(BOOTSTRAP_TERM, cluster.members[0].id, head.index)
     log.append(_first_entries(cluster), raft_codec.encode_hard_state(state), sync=True)

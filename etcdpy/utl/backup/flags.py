@@ -1,0 +1,55 @@
+"""What the commands of `etcdpyutl backup` share on their command line: archive, moment and output format."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from etcdpy.backup.archive import Archive
+from etcdpy.backup.catalog import Catalog
+from etcdpy.backup.encryption import Identities
+from etcdpy.backup.moments import Moment, parse_time
+from etcdpy.backup.store import open_store
+from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commandline.progress import Progress
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from etcdpy.commandline.parser import Options
+
+__all__ = ["open_catalog", "read_moment", "read_timeline_id", "write_result"]
+
+
+def open_catalog(url: str, options: Options) -> Catalog:
+    """List the archive at a URL."""
+    files = options.texts("identity") if "identity" in options.given else ()
+    archive = Archive(open_store(url), identities=Identities.from_files(map(Path, files)))
+    with Progress("Listing the archive", in_bytes=False):
+        return Catalog(archive)
+
+
+def read_timeline_id(options: Options) -> str | None:
+    return options.text("timeline") if "timeline" in options.given else None
+
+
+def read_moment(options: Options) -> Moment:
+    """Return the moment that the flags name. An empty or zero value never means the newest state."""
+    numbers = {name: options.number(name) for name in ("revision", "index") if name in options.given}
+    for name, number in numbers.items():
+        if number < 1:
+            text = f"--{name} must be at least 1; leave it out for the newest state"
+            raise CommandError(text, EXIT_BAD_ARGUMENTS)
+        if "time" in options.given:
+            raise CommandError(f"--time and --{name} cannot be combined", EXIT_BAD_ARGUMENTS)
+    time_ns = parse_time(options.text("time")) if "time" in options.given else None
+    return Moment(numbers.get("revision"), time_ns, numbers.get("index"))
+
+
+def write_result(options: Options, fields: Mapping[str, object], lines: Iterable[str]) -> None:
+    """Write the fields for `-w json`, and otherwise the lines."""
+    if options.text("write-out") == "json":
+        lines = [json.dumps(fields, separators=(",", ":"))]
+    sys.stdout.write("".join(f"{line}\n" for line in lines))

@@ -1,0 +1,109 @@
+"""The commands `backup list` and `backup verify`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.backup.catalog import time_text
+from etcdpy.backup.replay import explained_failures
+from etcdpy.backup.verification import verify_timeline
+from etcdpy.backup.workspace import workspace
+from etcdpy.commandline.errors import CommandError
+from etcdpy.commandline.progress import Progress
+from etcdpy.commandline.table import table_text
+from etcdpy.utl.backup.flags import open_catalog, read_timeline_id, write_result
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from etcdpy.backup.catalog import Catalog, Span, TimelineCatalog
+    from etcdpy.commandline.parser import Options
+
+__all__ = ["list_archive", "verify"]
+
+COLUMNS = ("timeline", "cluster", "first revision", "last revision", "first time", "last time", "then")
+
+
+def list_archive(arguments: Sequence[str], options: Options) -> None:
+    """Print the timelines, oldest first, with the revisions and times that can be restored."""
+    catalog = open_catalog(arguments[0], options)
+    with Progress("Reading the headers", in_bytes=False):
+        listed = [(timeline, timeline.spans()) for timeline in _all_timelines(catalog)]
+    if options.text("write-out") == "table":
+        rows = [row for timeline, spans in listed for row in _rows(timeline, spans)]
+        lines = table_text(COLUMNS, rows).splitlines()
+    else:
+        lines = [line for timeline, _ in listed for line in (timeline.describe(), f"  {_origin(timeline)}")]
+    write_result(options, {"timelines": [_fields(timeline, spans) for timeline, spans in listed]}, lines)
+
+
+def verify(arguments: Sequence[str], options: Options) -> None:
+    """Check all timelines or one, and fail if anything is damaged or could not be replayed."""
+    catalog, timeline_id = open_catalog(arguments[0], options), read_timeline_id(options)
+    timelines = _all_timelines(catalog) if timeline_id is None else [catalog.choose_timeline(timeline_id)]
+    if all(timeline.is_empty for timeline in timelines):
+        raise CommandError(f"{catalog.archive.store.url} has no base yet, so nothing can be restored")
+    with explained_failures(None), workspace() as directory:
+        reports = [verify_timeline(timeline, directory, Progress) for timeline in timelines]
+    results, lines = [], []
+    for timeline, report in zip(timelines, reports, strict=True):
+        counts = {"bases": report.bases, "segments": report.segments, "replayed_entries": report.entries}
+        counts["bases_equal_to_replay"] = report.comparisons
+        results.append(_fields(timeline, timeline.spans()) | counts | {"problems": report.problems})
+        checked = ", ".join(f"{name.replace('_', ' ')}: {count}" for name, count in counts.items())
+        lines += [timeline.describe(), f"  {checked}"]
+    problems = [problem for report in reports for problem in report.problems]
+    verdict = [] if problems else ["The archive is intact."]
+    write_result(options, {"timelines": results, "problems": problems}, lines + verdict)
+    if problems:
+        raise CommandError("\n  ".join(["the archive has failed the check:", *problems]))
+
+
+def _all_timelines(catalog: Catalog) -> list[TimelineCatalog]:
+    """Return the timelines. Without any, `choose_timeline` says that the URL has no archive."""
+    return catalog.timelines or [catalog.choose_timeline()]
+
+
+def _origin(timeline: TimelineCatalog) -> str:
+    own = timeline.timeline
+    parent = f", from index {own.parent_index} of timeline {own.parent}" if own.parent else ""
+    encrypted = "; encrypted" if _recipients(timeline) else ""
+    return f"began {time_text(own.created_ns)}{parent}: {own.reason}{encrypted}"
+
+
+def _recipients(timeline: TimelineCatalog) -> list[str]:
+    return sorted({name for base in timeline.bases for name in base.recipients})
+
+
+def _rows(timeline: TimelineCatalog, spans: list[Span]) -> Iterator[list[str]]:
+    names = [timeline.id, f"{timeline.timeline.cluster_id:x}"]
+    for span in spans:
+        times = [time_text(span.first.time_ns), time_text(span.last.time_ns)]
+        yield [*names, str(span.first.revision), str(span.last.revision), *times, span.end_reason]
+    if not spans:
+        yield [*names, "", "", "", "", "no usable base"]
+
+
+def _fields(timeline: TimelineCatalog, spans: list[Span]) -> dict[str, object]:
+    own = timeline.timeline
+    return {
+        "id": timeline.id,
+        "cluster_id": f"{own.cluster_id:x}",
+        "created": time_text(own.created_ns),
+        "reason": own.reason,
+        "parent": own.parent,
+        "recipients": _recipients(timeline),
+        "spans": [
+            {
+                "first_revision": span.first.revision,
+                "last_revision": span.last.revision,
+                "first_index": span.first.index,
+                "last_index": span.last.index,
+                "first_time": time_text(span.first.time_ns),
+                "last_time": time_text(span.last.time_ns),
+                "end_reason": span.end_reason,
+            }
+            for span in spans
+        ],
+        "problems": [str(error) for error in timeline.problems.values()],
+    }

@@ -1,0 +1,116 @@
+"""What `backup restore` and `backup export` make of a replay, and what they report about it."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.backend import BackendError, Bucket
+from etcdpy.backup.catalog import time_text
+from etcdpy.backup.comparison import Accounts, account_changes
+from etcdpy.backup.errors import BackupError
+from etcdpy.backup.newest_accounts import newest_accounts
+from etcdpy.commandline.progress import Progress
+from etcdpy.mvcc.records import main_of
+from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
+from etcdpy.server.extension import Extension
+from etcdpy.server.snapshots import database, describe
+from etcdpy.utl.database import Contents
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.backup.catalog import Catalog
+    from etcdpy.backup.replay import Replay
+
+__all__ = ["Outcome", "bump_to", "contents_of", "describe_replay", "safe_revision"]
+
+# Clients may have seen revisions that were never archived, as during an outage of the store.
+REVISION_MARGIN: Final = 1_000_000_000
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The chosen moment: as fields of JSON, as a phrase, and the lines that follow the phrase."""
+
+    fields: dict[str, object]
+    moment: str
+    remarks: list[str]
+
+
+def safe_revision(catalog: Catalog) -> int:
+    """Return a revision above all that a client of any timeline can have seen."""
+    return catalog.highest_revision() + REVISION_MARGIN
+
+
+def bump_to(replay: Replay, revision: int) -> int:
+    """Return the bump of a snapshot restore that gives a revision. It counts from the last record."""
+    last = replay.state.backend.last(Bucket.KEY)
+    return revision - (0 if last is None else main_of(last[0]))
+
+
+@contextmanager
+def contents_of(replay: Replay) -> Iterator[Contents]:
+    """Clear NOSPACE, which was about the old members, and yield the buckets of a snapshot."""
+    backend, alarms = replay.state.backend, replay.state.alarms
+    for alarm in alarms.list(NOSPACE):
+        alarms.deactivate(alarm.memberID, NOSPACE)
+    backend.flush_sync()
+    with backend.view() as view:
+        head, version = describe(view, Extension)
+        yield Contents(database(view, head.conf_state, version), view.entries(Bucket.KEY), backend.size_bytes)
+
+
+def describe_replay(catalog: Catalog, replay: Replay, extra_warnings: list[str]) -> Outcome:
+    """Say what was chosen, and what its user would not expect. Call this before `contents_of`."""
+    changes, warnings = _compare_accounts(replay)
+    warnings += [*_warnings(catalog, replay), *extra_warnings]
+    mark, time = replay.mark, time_text(replay.mark.time_ns)
+    # A mark is made after a batch of entries, or while a member catches up.
+    is_approximate = mark.is_approximate or mark.index != replay.index
+    fields: dict[str, object] = {
+        "timeline": replay.timeline.id,
+        "revision": replay.revision,
+        "index": replay.index,
+        "time": time,
+        "is_time_approximate": is_approximate,
+        "account_changes": changes,
+        "warnings": warnings,
+    }
+    when = f"at or before {time}" if is_approximate else time
+    remarks = [f"  {change}" for change in changes or ()]
+    if changes:
+        remarks.insert(0, "Users or passwords were different then than at the end of the archive:")
+    remarks += [f"Warning: {warning}" for warning in warnings]
+    moment = f"revision {replay.revision} of timeline {replay.timeline.id} (index {replay.index}, {when})"
+    return Outcome(fields, moment, remarks)
+
+
+def _compare_accounts(replay: Replay) -> tuple[list[str] | None, list[str]]:
+    """Return the changes, or None and a warning. Later files are not needed, so their damage is no error."""
+    try:
+        return account_changes(Accounts.of(replay.state), newest_accounts(replay, Progress)), []
+    except (BackupError, BackendError, OSError) as error:
+        return None, [f"users and passwords may have changed since; they could not be compared: {error}"]
+
+
+def _warnings(catalog: Catalog, replay: Replay) -> Iterator[str]:
+    timeline, alarms, end = replay.timeline, replay.state.alarms, replay.timeline.newest()
+    for one in catalog.timelines:
+        yield from (f"{error}; it was not used" for error in one.problems.values())
+    if replay.is_after_end:
+        yield "the archive ends before that time: the cluster was idle, or its last writes were not archived"
+    if replay.mark.is_approximate:
+        yield "a member archived these entries while it caught up, so they are older than their time"
+    if end is not None and end.revision == replay.revision and end.index > replay.index:
+        yield (
+            "later entries have the same revision, such as lease grants or changes of users; "
+            f"--index={end.index} includes them"
+        )
+    if later := [one.id for one in catalog.timelines[catalog.timelines.index(timeline) + 1 :] if one.bases]:
+        yield f"the archive has later timelines: {', '.join(later)}"
+    if alarms.is_active(NOSPACE):
+        yield "the alarm NOSPACE was set and is cleared; check that the quota and the volume have room"
+    if alarms.is_active(CORRUPT):
+        yield "the alarm CORRUPT was set and stays: check the data, then run `etcdpyctl alarm disarm`"

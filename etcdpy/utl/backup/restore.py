@@ -1,0 +1,170 @@
+"""The command `backup restore`: creates the data directory of a new member from the state at a moment.
+
+All members of a restore begin at the same raft index, so raft would not notice if their data differed. Two
+things prevent that. Their commands must name the moment, which would otherwise depend on when each one reads
+the archive. And the ids are derived from the moment, so members that differ all the same refuse each other.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.backend import Bucket
+from etcdpy.backup.catalog import time_text
+from etcdpy.backup.moments import choose_files
+from etcdpy.backup.replay import replayed
+from etcdpy.cluster.bootstrap import new_cluster
+from etcdpy.cluster.urls import parse_initial_cluster
+from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commandline.progress import Progress
+from etcdpy.utl.backup.flags import open_catalog, read_moment, read_timeline_id, write_result
+from etcdpy.utl.backup.outcome import bump_to, contents_of, describe_replay, safe_revision
+from etcdpy.utl.data_directory import create_data_directory
+from etcdpy.utl.database import REVISION_MAX
+from etcdpy.utl.snapshot import read_member_flags, write_member
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from etcdpy.backup.catalog import Catalog, TimelineCatalog
+    from etcdpy.backup.moments import Moment
+    from etcdpy.backup.replay import Replay
+    from etcdpy.cluster.bootstrap import Cluster
+    from etcdpy.commandline.parser import Options
+
+__all__ = ["restore"]
+
+EXPLICIT_FLAGS: Final = frozenset(("timeline", "revision", "bump-revision"))
+
+
+def restore(arguments: Sequence[str], options: Options) -> None:
+    """Restore one member. For a cluster of several without explicit flags, only print the commands."""
+    url, moment = arguments[0], read_moment(options)
+    is_alone = len(parse_initial_cluster(options.text("initial-cluster"))) == 1
+    if not is_alone and not EXPLICIT_FLAGS.issubset(options.given):
+        _demand_explicit_flags(url, moment, options)
+    _, layout = read_member_flags(options)
+    with create_data_directory(layout) as staging:
+        catalog = open_catalog(url, options)
+        timeline = catalog.choose_timeline(read_timeline_id(options))
+        if moment.index is None or moment.revision is not None:  # fail before a long replay
+            _new_revision(catalog, options, choose_files(timeline, moment).revision, [timeline])
+        with replayed(timeline, moment, parent=staging.data_dir, progress=Progress) as replay:
+            revision = _new_revision(catalog, options, replay.revision, [timeline])
+            cluster = _new_cluster(options, replay, revision, is_alone=is_alone)
+            # The other members of this restore may be running already, with a timeline of their own.
+            own = [one for one in catalog.timelines if one.timeline.cluster_id == cluster.id]
+            _check_above(catalog, replay.revision, revision, set(catalog.timelines).difference(own))
+            outcome = describe_replay(catalog, replay, [_repetition_warning(one) for one in own])
+            with contents_of(replay) as contents:
+                v2_rows = replay.state.backend.items(Bucket.V2)
+                write_member(contents, staging, cluster, bump_to(replay, revision), v2_rows)
+            bump = revision - replay.revision
+            commands = (
+                {} if is_alone else _commands(url, options, timeline, replay.revision, replay.index, bump)
+            )
+    fields = outcome.fields | {
+        "data_dir": str(layout.data_dir),
+        "cluster_id": f"{cluster.id:x}",
+        "bump_revision": bump,
+        "new_revision": revision,
+        "commands": commands,
+    }
+    lines = [
+        f"Restored {outcome.moment} to {layout.data_dir}",
+        f"The new cluster has the id {cluster.id:x} and begins at revision {revision}, without history.",
+        *outcome.remarks,
+    ]
+    if others := [f"  {command}" for name, command in commands.items() if name != cluster.local.name]:
+        lines += ["The commands for the other members:", *others]
+    write_result(options, fields, lines)
+
+
+def _demand_explicit_flags(url: str, moment: Moment, options: Options) -> None:
+    """Print the commands for all members, and raise CommandError."""
+    catalog = open_catalog(url, options)
+    timeline = catalog.choose_timeline(read_timeline_id(options))
+    choice = choose_files(timeline, moment)
+    if not choice.revision:
+        raise CommandError("--index needs --revision in a cluster of several members", EXIT_BAD_ARGUMENTS)
+    bump = _new_revision(catalog, options, choice.revision, catalog.timelines) - choice.revision
+    index = moment.index if choice.mark is None else choice.mark.index
+    commands = _commands(url, options, timeline, choice.revision, index, bump)
+    fields = {"timeline": timeline.id, "revision": choice.revision, "index": index, "bump_revision": bump}
+    time = "" if choice.mark is None else f", of {time_text(choice.mark.time_ns)}"
+    lines = [f"# revision {choice.revision} of timeline {timeline.id}{time}", *commands.values()]
+    write_result(options, fields | {"commands": commands}, lines)
+    raise CommandError(
+        "nothing was restored: a cluster of several members needs --timeline, --revision and "
+        "--bump-revision, because members that choose for themselves can differ. "
+        "Run each of the printed commands on the machine of its member",
+        EXIT_BAD_ARGUMENTS,
+    )
+
+
+def _new_revision(catalog: Catalog, options: Options, restored: int, below: Iterable[TimelineCatalog]) -> int:
+    """Return the first revision of the new cluster. Raises CommandError unless it is above some timelines."""
+    is_given = "bump-revision" in options.given
+    revision = restored + options.number("bump-revision") if is_given else safe_revision(catalog)
+    if revision > REVISION_MAX // 2:
+        raise CommandError(f"revision {revision} would leave too few later ones", EXIT_BAD_ARGUMENTS)
+    _check_above(catalog, restored, revision, below)
+    return revision
+
+
+def _check_above(catalog: Catalog, restored: int, revision: int, below: Iterable[TimelineCatalog]) -> None:
+    for timeline in below:
+        end = timeline.newest()
+        if end is not None and end.revision >= revision:
+            raise CommandError(
+                f"--bump-revision={revision - restored} gives revision {revision}, but timeline "
+                f"{timeline.id} has reached {end.revision}, so its clients would miss changes. "
+                f"Use --bump-revision={safe_revision(catalog) - restored} for all members",
+                EXIT_BAD_ARGUMENTS,
+            )
+
+
+def _new_cluster(options: Options, replay: Replay, revision: int, *, is_alone: bool) -> Cluster:
+    """Return the cluster of the flags, with ids that no cluster with other data has."""
+    own_part = os.urandom(8).hex() if is_alone else f"{replay.timeline.id}-{replay.index}-{revision}"
+    token = f"{options.text('initial-cluster-token')}-{own_part}"
+    return new_cluster(parse_initial_cluster(options.text("initial-cluster")), token, options.text("name"))
+
+
+def _repetition_warning(timeline: TimelineCatalog) -> str:
+    return (
+        f"the cluster of this restore has already written timeline {timeline.id}. Start this member only if "
+        "it has never run in it; if that cluster is lost too, restore its timeline instead"
+    )
+
+
+def _commands(
+    url: str, options: Options, timeline: TimelineCatalog, revision: int, index: int | None, bump: int
+) -> dict[str, str]:
+    """Return the command of each member by its name."""
+    shared = ["etcdpyutl", "backup", "restore", url, f"--timeline={timeline.id}", f"--revision={revision}"]
+    shared += [f"--index={index}"] if index else []
+    shared += [f"--bump-revision={bump}", *(f"--identity={file}" for file in options.texts("identity"))]
+    cluster_flags = [name for name in ("initial-cluster", "initial-cluster-token") if name in options.given]
+    shared += [f"--{name}={options.text(name)}" for name in cluster_flags]
+    commands = {}
+    for name, urls in parse_initial_cluster(options.text("initial-cluster")).items():
+        own = [f"--name={name}", f"--initial-advertise-peer-urls={','.join(urls)}"]
+        own.append(f"--data-dir={_path_for(name, options, 'data-dir') or f'{name}.etcd'}")
+        if wal_dir := _path_for(name, options, "wal-dir"):
+            own.append(f"--wal-dir={wal_dir}")
+        commands[name] = shlex.join(shared + own)
+    return commands
+
+
+def _path_for(member: str, options: Options, flag: str) -> str:
+    """Return a directory for another member. If its last part has the local name, that is replaced."""
+    path = Path(options.text(flag))
+    if not path.name or "name" not in options.given:
+        return options.text(flag)
+    local_name = rf"(?<![^\W_]){re.escape(options.text('name'))}(?![^\W_])"
+    return str(path.parent / re.sub(local_name, lambda _: member, path.name, count=1))
