@@ -241,6 +241,7 @@ def test_version(utl: Utl) -> None:
 def test_help_lists_all_commands(utl: Utl) -> None:
     listed = [line.split()[0] for line in utl.run_ok().splitlines() if line.startswith("  ")]
     commands = [
+        "backup",
         "completion",
         "defrag",
         "export",
@@ -252,7 +253,7 @@ def test_help_lists_all_commands(utl: Utl) -> None:
         "snapshot",
         "version",
     ]
-    assert listed[1:11] == commands
+    assert listed[1:12] == commands
 
 
 @pytest.mark.parametrize("value", ["-1", "x", str(2**64)])
