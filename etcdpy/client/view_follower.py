@@ -358,6 +358,4 @@ class Follower:
 
 def _is_temporary(error: EtcdError) -> bool:
     """Return whether a session that starts at once is likely to succeed."""
-    if error.code is grpc.StatusCode.UNKNOWN:
-        return False
     return is_stream_interrupted(error) or isinstance(error, OutOfRange)

@@ -20,6 +20,7 @@ from etcdpy.client.errors import (
     CompactedError,
     DeadlineExceeded,
     EtcdError,
+    FailedPrecondition,
     PermissionDenied,
     ResourceExhausted,
     Unavailable,
@@ -63,7 +64,10 @@ class ViewStream(WatchStream):
 
     async def _run_stream(self, target: Endpoint, backoff: Backoff) -> EtcdError | None:
         self.endpoint = target
-        error = await super()._run_stream(target, backoff)
+        try:
+            error = await super()._run_stream(target, backoff)
+        except OSError as cause:  # a file of TLS cannot be used
+            error = FailedPrecondition(str(cause), grpc.StatusCode.FAILED_PRECONDITION)
         with self.lock:
             if any(watch.was_created for watch in self._watches):
                 self.on_failure(error or Unavailable("the watch has ended", grpc.StatusCode.UNAVAILABLE))

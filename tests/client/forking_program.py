@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import os
+import queue
 import signal
 import sys
 import threading
@@ -90,10 +91,35 @@ def blocking(*, is_grpcio_usable: bool) -> None:
         assert client.get(prefix("lock/")).count == 1
 
 
+def follow(*, is_grpcio_usable: bool) -> None:
+    """A view goes on in the child, with its callbacks. A registration stays with the parent."""
+    seen: queue.Queue[bytes] = queue.Queue()
+    with Client(ENDPOINT) as client, client.register("web", "a:1", ttl=TTL_S) as registration:
+        client.put("viewed", "old")
+        view = client.view("viewed")
+        view.on_change(lambda changes: seen.put(changes.snapshot["viewed"]))
+        if is_child():
+            assert not registration.is_registered
+            if is_grpcio_usable:
+                client.put("viewed", "new")
+                view.wait_connected()
+                assert view["viewed"] == seen.get() == b"new"
+            else:
+                assert is_refused(view.wait_connected)
+                assert view["viewed"] == b"old"
+            sys.exit()
+        view.wait_for_revision(client.put("viewed", "parent").header.revision)
+        assert view["viewed"] == b"parent"
+        assert client.get(registration.key).kv.version == 1
+
+
 async def asynchronous() -> None:
     async with AsyncClient(ENDPOINT) as client, client.lock("lock", ttl=TTL_S) as lock:
+        view = await client.view("k")
         if is_child():
             assert not lock.is_held
+            assert not view.is_connected
+            assert isinstance(view.connection_error, ForkError)
             for one in (client, AsyncClient(ENDPOINT)):
                 assert is_refused(lambda one=one: asyncio.run(one.get("k")))
             asyncio.run(lock.release())
@@ -119,7 +145,9 @@ def unused() -> None:
 if SCENARIO == "blocking":
     unused()
     blocking(is_grpcio_usable=True)
+    follow(is_grpcio_usable=True)
 elif SCENARIO == "without fork support":
     blocking(is_grpcio_usable=False)
+    follow(is_grpcio_usable=False)
 else:
     asyncio.run(asynchronous())

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 PAGES = Path(__file__).resolve().parents[2] / "docs" / "program"
 
 
-@pytest.mark.parametrize("name", ["client.md", "recipes.md"])
+@pytest.mark.parametrize("name", ["client.md", "recipes.md", "view.md", "discovery.md"])
 def test_examples_of_the_page_run(either_server: Etcd, name: str) -> None:
     page = PAGES / name
     with Client(either_server.endpoint) as client:

@@ -123,6 +123,18 @@ def test_iterator_reports_each_change_and_ends_with_the_view(client):
     assert (found.revision, found.snapshot) == (second, {b"a/k": 2})
 
 
+def test_view_and_discovery_stay_in_their_namespace(client, monkeypatch):
+    monkeypatch.setattr(view_session, "FIRST_PAGE_KEYS", 1)
+    client.txn(then=[op.put(key, "0") for key in ("a", "n/1", "n/2", "n0", "web/outside")])
+    inside = client.namespace("n/")
+    with inside.view(prefix("")) as view, inside.discover("web") as service:
+        assert view.snapshot() == {b"1": b"0", b"2": b"0"}
+        write(client, view, op.delete("n/1"), op.put("z", "1"))
+        with inside.register("web", "a:1"):
+            eventually(lambda: list(view.keys()) == [b"2", b"web/a:1"] and service.addresses == ["a:1"])
+            assert client.get("n/web/a:1").kv is not None
+
+
 def test_closing_the_client_ends_its_views(client):
     view = client.view("k")
     changes = view.changes()

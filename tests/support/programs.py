@@ -165,6 +165,16 @@ def conda_program(name: str, package: str) -> str:
     return str(prefix / "bin" / name)
 
 
+def built_naming_program() -> Path:
+    """Return the Go program that registers and resolves a service, built if it is out of date."""
+    go, module = installed_program("go"), GO_MODULES / f"etcd-{REFERENCE_RELEASE}"
+    with locked_cache() as cache:
+        subprocess.run(
+            [go, "build", "-buildvcs=false", "-o", cache / "naming", "./naming"], cwd=module, check=True
+        )
+    return cache / "naming"
+
+
 @contextlib.contextmanager
 def locked_cache() -> Iterator[Path]:
     """Lock the directory of built programs and yield it. Other processes wait for the lock."""
@@ -190,4 +200,5 @@ if __name__ == "__main__":
         sys.exit("etcd and the tests of Kubernetes are built with Go, which is not installed")
     for each in GO_RELEASES:
         print(built_programs(each))  # noqa: T201 - a program
+    print(built_naming_program())  # noqa: T201
     print(built_kubernetes_tests())  # noqa: T201

@@ -1,0 +1,239 @@
+"""Views while something goes wrong: a restore, compaction, members that fail, tokens that expire."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import subprocess
+
+import pytest
+
+from etcdpy.client import (
+    Client,
+    EtcdError,
+    PermissionDenied,
+    Settings,
+    Tls,
+    op,
+    prefix,
+    view_follower,
+    view_session,
+)
+from etcdpy.testing.ports import free_ports
+from etcdpy.testing.servers import Servers
+from etcdpy.utl.main import main as etcdpyutl
+from tests.client.loop_thread import connector
+from tests.doctor.relay import Relay
+from tests.support.programs import old_kind, reference_program
+from tests.support.proxies import GrpcProxy
+from tests.support.waiting import eventually
+
+WAIT_S = 30
+
+
+@pytest.fixture
+def connect_both():
+    """Function that connects a blocking client and one for asyncio, with the arguments of `Client`."""
+    with connector("sync") as blocking, connector("asyncio") as asynchronous:
+        yield lambda *args, **kwargs: [
+            connect(*args, timeout=WAIT_S, **kwargs) for connect in (blocking, asynchronous)
+        ]
+
+
+def stored(client, keys):
+    return {kv.key: kv.value for kv in client.get(keys)}
+
+
+def wait_for(views, revision):
+    for view in views:
+        view.wait_for_revision(revision)
+
+
+def restore(cluster, backup, *, is_etcd):
+    """Start the only member again from a backup, with the same ids and without `--bump-revision`."""
+    (member,) = cluster.members
+    directory = cluster.directory / member.name
+    cluster.kill(member)
+    shutil.rmtree(directory)
+    arguments = ["snapshot", "restore", str(backup), f"--data-dir={directory}", f"--name={member.name}"]
+    arguments += [f"--initial-cluster={member.name}={member.peer_url}"]
+    arguments += [f"--initial-advertise-peer-urls={member.peer_url}"]
+    if is_etcd:
+        subprocess.run([reference_program("etcdutl"), *arguments], check=True, capture_output=True)
+    else:
+        assert etcdpyutl(arguments) == 0
+    cluster.start_member(member)
+
+
+def test_restore_is_reported_as_changes(either_servers, connect_both, tmp_path):
+    """Some views reconnect before the cluster has passed their revision, some at it, and some after."""
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(either_servers.cluster(1))
+        admin = stack.enter_context(cluster.client(timeout=WAIT_S))
+        admin.txn(then=[op.put("a/same", "0"), op.put("a/deleted", "0"), op.put("a/twin", "0")])
+        admin.save_snapshot(tmp_path / "backup")
+        admin.txn(then=[op.delete("a/deleted"), op.put("a/added", "lost")])
+        twin_revision = admin.put("a/twin", "lost").header.revision
+        groups = []
+        for port in free_ports(3):
+            relay = stack.enter_context(Relay(port, cluster.members[0].client_port))
+            views = [client.view(prefix("a/")) for client in connect_both(f"127.0.0.1:{port}")]
+            groups.append((relay, [(view, view.changes()) for view in views]))
+            relay.delay_s = lambda _: None
+        restore(cluster, tmp_path / "backup", is_etcd=bool(either_servers._command))
+
+        def check_reconnection(twin, revision):
+            relay, views = groups.pop()
+            for view, _ in views:
+                with pytest.raises(TimeoutError, match="not connected"):
+                    view.wait_for_revision(revision, 0)
+            relay.delay_s = lambda _: 0
+            for view, changes in views:
+                view.wait_for_revision(revision)
+                assert (view.snapshot(), view.revision) == (stored(admin, prefix("a/")), revision)
+                assert sorted((one.key, one.previous, one.value) for one in changes.next(0)) == [
+                    (b"a/added", b"lost", None),
+                    (b"a/deleted", None, b"0"),
+                    (b"a/twin", b"lost", twin),
+                ]
+            return [view for view, _ in views]
+
+        views = check_reconnection(b"0", admin.get("a/twin").header.revision)
+        admin.put("other", "")
+        assert admin.put("a/twin", "anew").header.revision == twin_revision
+        views += check_reconnection(b"anew", twin_revision)
+        views += check_reconnection(b"anew", admin.put("other", "").header.revision)
+        wait_for(views, admin.put("a/later", "1").header.revision)
+        assert [view.snapshot() for view in views] == [stored(admin, prefix("a/"))] * 6
+
+
+def test_list_does_not_mix_two_histories(candidate_servers, server, monkeypatch):
+    """Between two pages, the endpoint begins to lead to a store with equal revisions and other values."""
+    monkeypatch.setattr(view_session, "FIRST_PAGE_KEYS", 1)
+    (port,) = free_ports(1)
+    with candidate_servers.single() as restored, Relay(port, server.port) as relay:
+        for one, value in ((server, "old"), (restored, "new")):
+            with one.client() as client:
+                client.txn(then=[op.put("a/1", value), op.put("a/2", value)])
+        with Client(f"127.0.0.1:{port}", timeout=WAIT_S) as client:
+            call = client._caller.call
+
+            async def call_then_switch(*args, **kwargs):
+                response = await call(*args, **kwargs)
+                relay._target_port = restored.port
+                server.kill()
+                return response
+
+            client._caller.call = call_then_switch
+            assert client.view(prefix("a/")) == {b"a/1": b"new", b"a/2": b"new"}
+
+
+@pytest.mark.slow
+def test_restore_behind_a_proxy_is_noticed(candidate_servers, candidate, tmp_path):
+    with candidate_servers.cluster(1) as cluster, cluster.client(timeout=WAIT_S) as admin:
+        admin.put("k", "old")
+        admin.save_snapshot(tmp_path / "backup")
+        admin.put("k", "lost")
+        with GrpcProxy(candidate, tmp_path, cluster.endpoints) as proxy, Client(proxy.endpoint) as client:
+            view = client.view("k")
+            restore(cluster, tmp_path / "backup", is_etcd=False)
+            eventually(lambda: view["k"] == b"old")
+            view.wait_for_revision(admin.put("k", "new").header.revision)
+            assert view["k"] == b"new"
+
+
+def test_first_list_ends_although_each_page_is_followed_by_a_compaction(either_server, monkeypatch):
+    monkeypatch.setattr(view_session, "FIRST_PAGE_KEYS", 1)
+    with either_server.client(timeout=WAIT_S) as client, either_server.client(timeout=WAIT_S) as other:
+        other.txn(then=[op.put(f"c/{number}", "0") for number in range(20)])
+        call, revisions = client._caller.call, []
+
+        async def call_then_compact(*args, **kwargs):
+            response = await call(*args, **kwargs)
+            value = str(len(revisions) + 1)
+            revisions.append(other.txn(then=[op.put("c/0", value), op.put("c/9", value)]).header.revision)
+            other.compact(revisions[-1])
+            return response
+
+        client._caller.call = call_then_compact
+        view = client.view(prefix("c/"))
+        assert len({value for key, value in view.items() if key in (b"c/0", b"c/9")}) == 1
+        eventually(lambda: view == stored(other, prefix("c/")))
+        assert len(revisions) >= 3
+
+
+def test_view_that_falls_behind_a_compaction_lists_again(either_server):
+    with either_server.client(timeout=WAIT_S) as client, client.view(prefix("d/")) as view:
+        stream = view._follower._session.stream
+        stream._buffered_events_max = 0
+        pop_batch, stream.pop_batch = stream.pop_batch, lambda _: None
+        for key in ("d/1", "d/2", "d/3", "d/4"):
+            revision = client.put(key, "").header.revision
+        client.compact(revision, physical=True)
+        stream.pop_batch = pop_batch
+        view.wait_for_revision(revision)
+        assert (len(view), view._follower._session.stream is stream) == (4, False)
+
+
+@pytest.mark.external  # it takes too long for the first group
+def test_frozen_member_is_left_and_a_lost_leader_is_reported(either_servers, connect_both):
+    settings = Settings(keepalive_time=5, keepalive_timeout=1)
+    with either_servers.cluster(3) as cluster:
+        leader, (frozen, other) = cluster.leader(), cluster.followers()
+        clients = connect_both([frozen.endpoint, leader.endpoint], settings=settings)
+        views = [client.view("k") for client in clients]
+        with Client(leader.endpoint, timeout=WAIT_S) as admin:
+            cluster.pause(frozen)
+            wait_for(views, admin.put("k", "1").header.revision)
+            cluster.pause(other)
+            eventually(lambda: all(not view.is_connected and view.connection_error for view in views))
+            assert [view["k"] for view in views] == [b"1", b"1"]
+            cluster.resume(frozen)
+            cluster.resume(other)
+            eventually(lambda: admin.within(2).put("k", "2"))
+            eventually(lambda: all(view.is_connected and view["k"] == b"2" for view in views))
+
+
+def test_view_outlives_its_token_and_its_permission(either_servers, connect_both, monkeypatch):
+    monkeypatch.setattr(view_follower, "REFUSAL_PAUSE_S", 0.01)
+    monkeypatch.setattr(view_follower, "STALL_S", 0.05)
+    with either_servers.single("--bcrypt-cost=4") as server, server.client() as anonymous:
+        for name in ("root", "reader"):
+            anonymous.user_add(name, "secret")
+            anonymous.role_add(name)
+            anonymous.user_grant_role(name, name)
+        anonymous.role_grant_permission("reader", "read", prefix("a/"))
+        anonymous.auth_enable()
+        (root, _), readers = (
+            connect_both(server.endpoint, user=one, password="secret") for one in ("root", "reader")
+        )
+        for reader in readers:
+            with pytest.raises(PermissionDenied):
+                reader.view(prefix(""))
+        views = [reader.view(prefix("a/")) for reader in readers]
+        root.user_change_password("reader", "secret")  # ends the user's tokens
+        wait_for(views, root.put("other", "").header.revision)
+        root.user_revoke_role("reader", "reader")
+        server.kill()
+        server.start()
+        eventually(lambda: all(isinstance(view.connection_error, PermissionDenied) for view in views))
+        root.user_grant_role("reader", "reader")
+        wait_for(views, root.put("a/1", "1").header.revision)
+        assert [(view.snapshot(), view.connection_error) for view in views] == [({b"a/1": b"1"}, None)] * 2
+
+
+def test_missing_certificate_fails_at_the_call(tmp_path):
+    client = Client("https://127.0.0.1:1", tls=Tls(ca=tmp_path / "missing.pem"), timeout=None)
+    with client, pytest.raises(EtcdError, match=r"missing\.pem"):
+        client.view("k")
+
+
+@pytest.mark.external
+def test_progress_of_old_etcd_is_not_trusted(monkeypatch):
+    monkeypatch.setattr(view_follower, "STALL_S", 0.01)
+    monkeypatch.delattr(view_session.WatchStream, "request_progress")
+    with Servers(old_kind().command).single() as server, server.client(timeout=WAIT_S) as client:
+        view = client.view("k")
+        revision = client.put("other", "").header.revision
+        view.wait_for_revision(revision)
+        assert view.revision == revision
