@@ -103,10 +103,10 @@ class EntryReader:
         path = self._directory / str(run.segment)
         index, entries = run.first, []
         try:
-            data = self._read_records(path, run.offset)
+            data = read_records(self._files, path, run.offset)
             records = RecordReader(data, run.crc)
             for _ in range(records_max):
-                if index > high or not _has_record(data, records.offset):
+                if index > high or not has_record(data, records.offset):
                     break
                 records.advance()
                 if records.kind is RecordKind.ENTRY:
@@ -121,14 +121,15 @@ class EntryReader:
         self._rest = Run(index, run.segment, run.offset + records.offset, records.crc)
         return entries
 
-    def _read_records(self, path: Path, offset: int) -> bytes:
-        """Return the bytes of at least one record."""
-        data = self._files.read_at(path, offset, RUN_BYTES)
-        _, end = read_sizes(0, read_length(data, 0))
-        return data if end <= len(data) else self._files.read_at(path, offset, end)
+
+def read_records(files: Files, path: Path, offset: int) -> bytes:
+    """Return the bytes of at least one record."""
+    data = files.read_at(path, offset, RUN_BYTES)
+    _, end = read_sizes(0, read_length(data, 0))
+    return data if end <= len(data) else files.read_at(path, offset, end)
 
 
-def _has_record(data: bytes, offset: int) -> bool:
+def has_record(data: bytes, offset: int) -> bool:
     """Return whether `data` contains a whole record at this offset."""
     field = read_length(data, offset)
     return field != 0 and read_sizes(offset, field)[1] <= len(data)

@@ -34,6 +34,8 @@ __all__ = ["Log", "SEGMENT_BYTES", "SEGMENTS_MAX", "exists", "snapshot_records"]
 
 SEGMENT_BYTES: Final = 64_000_000
 SEGMENTS_MAX: Final = 5
+# `Log.held_index` keeps at most so many segments: 1 GiB.
+HELD_SEGMENTS_MAX: Final = 16
 
 # Zeros written ahead: as many bytes as the segment already has, within these limits.
 AHEAD_BYTES_MIN: Final = 1 << 16
@@ -64,6 +66,8 @@ class Log:
         self.metrics = WalMetrics()
         self.last_index = 0
         """Index of the newest entry, or of the newest snapshot record if that is higher."""
+        self.held_index = 0
+        """Segments with entries from this index on are kept, unless they are too many. 0 holds none."""
         self._files = files
         self._segment_bytes = segment_bytes
         self._segments_max = segments_max
@@ -394,6 +398,10 @@ class Log:
         """Remove the oldest segments first, so that a crash leaves no gap."""
         names = list_segments(self._files, self.directory)
         surplus = len(names) - self._segments_max if self._segments_max else 0
+        held_index = self.held_index  # another thread sets it
+        before = [position for position, name in enumerate(names) if name.first_index <= held_index]
+        if held_index and before and len(names) - before[-1] <= HELD_SEGMENTS_MAX:
+            surplus = min(surplus, before[-1])
         unneeded = [name for name in names[: max(surplus, 0)] if name < self._segments[0][0]]
         for name in unneeded:
             self._files.remove(self.directory / str(name))

@@ -155,6 +155,10 @@ class RaftStorage:
         """Return a reader for saved entries, which may be used on the event loop."""
         return self._log.entry_reader()
 
+    def hold_entries(self, index: int) -> None:
+        """Keep the log's files with the entries from `index` on, within a limit. 0 ends that."""
+        self._log.held_index = index
+
     def snapshot_job(self, snapshot: Snapshot, on_skipped: Callable[[], None]) -> Callable[[], None]:
         """Return a job that saves a raft snapshot and releases the log segments that it covers.
 
