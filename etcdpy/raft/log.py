@@ -83,6 +83,12 @@ class Log:
             return entries
         return entries[: max(bisect_right(list(accumulate(sizes)), bytes_max), 1)]
 
+    def entries(self, low: int, high: int) -> list[Entry]:
+        """Return entries low..high."""
+        assert self.compacted_index < low, (self.compacted_index, low)
+        first = self.compacted_index + 1
+        return self._entries[low - first : high + 1 - first]
+
     def find_compaction_index(self, bytes_max: int) -> int:
         """Return the lowest index to compact to that leaves at most `bytes_max` bytes of entries."""
         sizes = accumulate(map(len, map(_ENCODED, reversed(self._entries))))

@@ -402,6 +402,10 @@ class RawNode:
         """Whether this member is the only voter."""
         return self._core.tracker.is_only_voter(self._core.id)
 
+    def entries(self, low: int, high: int) -> list[Entry]:
+        """Return the entries `low` to `high`, which must be in the log."""
+        return self._core.log.entries(low, high)
+
     def term_at(self, index: int) -> int | None:
         """Return the term of an entry, None if it is compacted or does not exist yet."""
         return self._core.log.term_at(index)

@@ -6,7 +6,7 @@ scheduler (`server.scheduler`).
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from etcdpy.server.background.catch_up import CatchUp
 from etcdpy.server.background.cluster_version import PeerVersions, VersionMonitor
@@ -26,6 +26,16 @@ if TYPE_CHECKING:
 
 # With more operations than this behind the flush in progress, the backend is overloaded and new writes wait.
 OVERLOAD_OPERATIONS = 400_000
+
+
+class LogObserver(Protocol):
+    """A task of another package that reads the applied entries from raft's log: the archiver of backups."""
+
+    def entries_applied(self) -> None:
+        """Called after each batch, before its entries can be removed from the log in memory."""
+
+    def tick(self, now: float) -> None:
+        """Called once in a heartbeat interval."""
 
 
 class BackgroundTasks:
@@ -49,6 +59,7 @@ class BackgroundTasks:
         self.corruption = corruption
         self.space = space
         self.catch_up = CatchUp(member, storage)
+        self.observer: LogObserver | None = None
         self._leases = LeaseExpiry(member)
         self._versions = VersionMonitor(member, peers)
         self._snapshots = RaftSnapshots(member, storage, disk)
@@ -67,6 +78,8 @@ class BackgroundTasks:
         self.watch_delivery.tick(now)
         member.state.quota.refresh()
         self.space.tick(now)
+        if self.observer is not None:
+            self.observer.tick(now)
         self._maybe_flush(now)
         backend = member.state.backend
         # On a full volume the alarm stops the writes, and it has to be proposed.
@@ -76,6 +89,8 @@ class BackgroundTasks:
         """Run the tasks that depend on applied entries. Called after each batch."""
         if not self.publishing.is_published:
             self.publishing.maybe_publish()  # after the first entry of a new leader: clients wait for it
+        if self.observer is not None:
+            self.observer.entries_applied()
         self._maybe_flush(self._member.clock())
         self._snapshots.maybe_snapshot()
         if self._member.state.store.compactor.is_pending:

@@ -55,10 +55,15 @@ class SnapshotSender:
         self._open: list[OpenSnapshot] = []
         self._paused: PausedCompaction | None = None
         self._is_checking = False
+        self._needs_extension = False  # for one of the waiting clients
         self._job = member.scheduler.job("snapshots", self._step, self._backlog)
 
-    def open(self, done: Done, *, is_for_follower: bool = False) -> None:
-        """Open a snapshot of at least everything applied so far. `done` is called on the event loop."""
+    def open(self, done: Done, *, is_for_follower: bool = False, needs_extension: bool = False) -> None:
+        """Open a snapshot of at least everything applied so far. `done` is called on the event loop.
+
+        Its `head` contains the data of the extension only for a follower, or with `needs_extension`.
+        """
+        self._needs_extension |= needs_extension
         (self._followers if is_for_follower else self._clients).append(done)
         self._begin_next()
         self._check_later()
@@ -83,15 +88,16 @@ class SnapshotSender:
         """Start a snapshot for the waiting followers, or for the clients if no follower waits."""
         if self._preparation is not None or not (self._followers or self._clients) or self._compacts_first():
             return
-        is_for_followers = bool(self._followers)
+        is_for_followers, has_extension = bool(self._followers), False
         if is_for_followers:
             callers, self._followers = self._followers, []
         else:
             callers, self._clients = self._clients, []
+            has_extension, self._needs_extension = self._needs_extension, False
             if not self._may_open_another():
                 _fail(callers, TooManyRequests())
                 return
-        snapshot = OpenSnapshot(self._member, is_for_followers=is_for_followers)
+        snapshot = OpenSnapshot(self._member, is_for_followers=is_for_followers, has_extension=has_extension)
         self._open.append(snapshot)
         self._preparation = preparation = _Preparation(snapshot, callers)
 
@@ -137,7 +143,7 @@ class SnapshotSender:
             self._abort(snapshot, str(error))
             return False
         preparation.steps = None
-        if not snapshot.is_for_followers:
+        if not snapshot.has_extension:
             self._end(preparation, None)
             return False
 

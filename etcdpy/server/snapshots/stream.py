@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from etcdpy import bolt
 from etcdpy.backend import ETCD_BUCKETS, NAMES, Bucket
 from etcdpy.backend.reader import AFTER
+from etcdpy.mvcc.records import main_of
 from etcdpy.server.extension import Extension
 from etcdpy.server.snapshots.contents import describe, meta_rows
 
@@ -60,6 +61,8 @@ class OpenSnapshot:
 
     Attributes:
         head: the raft snapshot of the same state. `prepare` leaves out the data of the extension.
+        revision: the revision of that state.
+        has_extension: whether `head` has to contain the data of the extension.
         copied_bytes: the memory that the small buckets take.
         read_at: when it was last prepared or read.
         error: why it was aborted.
@@ -69,10 +72,12 @@ class OpenSnapshot:
     version: str
     layout: bolt.DatabaseLayout
 
-    def __init__(self, member: Member, *, is_for_followers: bool) -> None:
+    def __init__(self, member: Member, *, is_for_followers: bool, has_extension: bool = False) -> None:
         self._member = member
         self._store = store = member.state.store
         self.is_for_followers = is_for_followers
+        self.has_extension = has_extension or is_for_followers
+        self.revision = max(1, store.compact_revision)  # that compaction may have removed the last record
         self.is_open = True
         self.error: SnapshotAborted | None = None
         self.readers = 0
@@ -100,8 +105,9 @@ class OpenSnapshot:
         with self._store.backend.view() as view:
             last = view.last(Bucket.KEY)
             self._end = b"" if last is None else last[0] + AFTER
+            self.revision = max(self.revision, main_of(self._end))
             for bucket in _DESCRIBED:
-                if bucket is not Bucket.V2 or self.is_for_followers:
+                if bucket is not Bucket.V2 or self.has_extension:
                     for rows in self._small_bucket(view, bucket):
                         described.buckets[bucket].update(rows)
                         yield
@@ -178,6 +184,7 @@ class SnapshotReader:
         self._piece = b""
         self._offset = 0
         self.head = snapshot.head
+        self.revision = snapshot.revision
         self.version = snapshot.version
         self.records_page = snapshot.records_page
         self.size_bytes = self._unencoded_bytes = snapshot.layout.size_bytes
