@@ -62,7 +62,8 @@ def report(settings: Config | ConfigError, messages: Sequence[DeferredLog]) -> b
 
 
 def _check(config: Config, found: Findings) -> None:
-    for step in (_check_flags, _check_log, _check_addresses, _check_directories, _check_cluster, _check_tls):
+    steps = (_check_flags, _check_log, _check_addresses, _check_directories, _check_backup, _check_cluster)
+    for step in (*steps, _check_tls):
         try:
             step(config, found)
         except ConfigError as error:
@@ -123,6 +124,16 @@ def _check_directories(config: Config, found: Findings) -> None:
     bootstrap.check_is_usable(where)
     if where.snap_dir.is_dir():
         bootstrap.check_data_directory(config, Logger.silent())
+
+
+def _check_backup(config: Config, found: Findings) -> None:
+    if not config.backup_url:
+        return
+    from etcdpy.backup.archiver import service
+
+    found.warnings += service.find_warnings(config, service.open_archive(config))
+    if (directory := service.directory_of(config)) is not None:
+        _check_writable("--backup-url", directory, found)
 
 
 def _check_writable(flag: str, path: Path, found: Findings, *, is_directory: bool = True) -> None:

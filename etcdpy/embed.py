@@ -70,6 +70,7 @@ from etcdpy.wal import WalError
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
 
+    from etcdpy.backup.archiver.service import Backup
     from etcdpy.cluster.bootstrap import Cluster
     from etcdpy.metrics import Family
     from etcdpy.peer.tls import PeerTls
@@ -116,6 +117,7 @@ class Server:
         member: the member itself.
         client_urls: the URLs of the client listeners, with the ports that were actually bound.
         failed: resolves with the error when the member cannot continue.
+        backup: the continuous backup, with `--backup-url`.
         peers: the listener and the connections for other members.
     """
 
@@ -146,7 +148,7 @@ class Server:
         )
         with explained(databases.path):
             runtime = Runtime(config, log, cluster, platform)
-        self._runtime = runtime
+        self._runtime, self._platform = runtime, platform
         self.member = runtime.member
         self.member.on_failure = self._fail
         kernel = (
@@ -168,6 +170,7 @@ class Server:
             **(V2Api(self.api, statistics).routes() if statistics is not None else {}),
             **(self._console.routes() if self._console is not None else {}),
         }
+        self.backup: Backup | None = None
         self.lock = -1
         self.root_password = ""
         self.is_founder = not config.is_joining
@@ -179,6 +182,11 @@ class Server:
     def client_urls(self) -> list[str]:
         """URLs of the client listeners."""
         return [] if self._listeners is None else self._listeners.urls
+
+    def attach_backup(self, backup: Backup) -> None:
+        """Archive what the member applies. Call this before `serve`."""
+        backup.attach(self._runtime, self._platform)
+        self.backup = backup
 
     async def serve(self) -> None:
         """Start the member, wait until the cluster has a leader that knows it, then open the client port."""
@@ -294,6 +302,8 @@ class Server:
         """Return all metrics except those of the client port."""
         yield from member_families(self.member, self._runtime.storage, time.time_ns() // NS_PER_S)
         yield from self.peers.transport.metrics.families()
+        if self.backup is not None:
+            yield from self.backup.archiver.families()
         yield from process_families()
 
     async def _check_data(self) -> None:
@@ -346,6 +356,8 @@ class Server:
         await self._transfer_leadership()
         if self._advancer is not None:
             self._advancer.cancel()
+        if self.backup is not None:
+            await self.backup.stop()
         self.member.stop()
         await self.peers.stop()
         self._logins_pool.shutdown(wait=False, cancel_futures=True)
@@ -388,6 +400,7 @@ async def start(
     if config.enable_distributed_tracing:
         _tracing_type()
         log.info("distributed tracing setup enabled")
+    backup = _backup(config, log)
     lock = bootstrap.lock_data_directory(bootstrap.layout(config))
     try:
         bootstrap.check_data_directory(config, log)
@@ -406,6 +419,8 @@ async def start(
     server.lock = lock
     server.root_password = root_password
     try:
+        if backup is not None:
+            server.attach_backup(backup)
         await server.serve()
     except BaseException:
         await server.stop()
@@ -513,6 +528,15 @@ def _peer_tls(config: Config, log: Logger) -> PeerTls | None:
     from etcdpy.peer.tls import PeerTls
 
     return PeerTls(config, log)
+
+
+def _backup(config: Config, log: Logger) -> Backup | None:
+    """Return the continuous backup, None without `--backup-url`. Raises ConfigError."""
+    if not config.backup_url:
+        return None
+    from etcdpy.backup.archiver.service import Backup
+
+    return Backup(config, log)
 
 
 def _tracing_type() -> type[Tracing]:

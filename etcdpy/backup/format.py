@@ -28,9 +28,11 @@ class Timeline:
     """One history of a cluster, in which an index always means the same entry.
 
     Attributes:
-        id: 16 hexadecimal digits (`names.random_id`).
+        id: 16 hexadecimal digits.
         reason: why it began, for operators.
         parent, parent_index: the timeline and the index from which it branched, if they are known.
+        start_index, start_term, start_revision: of the entry behind which its log begins.
+        anchor: a request up to that entry, by which members recognise the timeline before it has files.
     """
 
     id: str
@@ -39,6 +41,10 @@ class Timeline:
     reason: str
     parent: str = ""
     parent_index: int = 0
+    start_index: int = 0
+    start_term: int = 0
+    start_revision: int = 0
+    anchor: Anchor | None = None
 
 
 class Mark(NamedTuple):

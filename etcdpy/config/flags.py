@@ -22,8 +22,10 @@ from etcdpy.config.value_types import (
     HOST_NAMES,
     INT,
     JOIN_URLS,
+    LONG_DURATION,
     MILLISECONDS,
     ORIGINS,
+    REPEATED,
     STRING,
     STRING_LIST,
     STRING_SET,
@@ -456,6 +458,26 @@ class LoggingFlags:
 
 
 @dataclass(kw_only=True, init=False, repr=False, eq=False)
+class BackupFlags:
+    """Continuous backup"""
+
+    backup_url: str = flag(
+        STRING,
+        "",
+        "Archive all changes at this URL: file:///PATH, or with etcdpy-server[backup] s3://, gs:// or az://.",
+    )
+    backup_retention_s: float = flag(
+        LONG_DURATION, 7 * 24 * 3600.0, "Time for which each state can be restored, such as 36h or 30d."
+    )
+    backup_recipient: tuple[str, ...] = flag(
+        REPEATED, (), "Public age key (age1...) with which the archive is encrypted. Can be repeated."
+    )
+    backup_interval_s: float = flag(
+        LONG_DURATION, 5.0, "Time between two uploads of changes to the archive, at least 100ms."
+    )
+
+
+@dataclass(kw_only=True, init=False, repr=False, eq=False)
 class TracingFlags:
     """Distributed tracing"""
 
@@ -525,6 +547,7 @@ SECTIONS = (
     AuthFlags,
     MonitoringFlags,
     LoggingFlags,
+    BackupFlags,
     TracingFlags,
     FeatureFlags,
     UnsafeFlags,

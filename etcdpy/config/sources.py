@@ -21,7 +21,7 @@ from etcdpy.config.flags import (
 )
 from etcdpy.config.hints import closest, text_hint
 from etcdpy.config.settings import Config
-from etcdpy.config.value_types import BOOL, STRING, BadValue, ConfigError, ValueType
+from etcdpy.config.value_types import BOOL, REPEATED, STRING, BadValue, ConfigError, ValueType
 from etcdpy.redaction import hide_in_arguments, hide_in_setting, looks_secret
 from etcdpy.text_input import BOM, unwrap
 
@@ -175,7 +175,8 @@ def parse_arguments(arguments: Sequence[str]) -> dict[str, Any]:
                 text = rest.pop(0)
             else:
                 raise UsageError(f"flag needs an argument: -{name}")
-        values[name] = parse_value(name, value_type, text)
+        value = parse_value(name, value_type, text)
+        values[name] = values.get(name, ()) + value if value_type is REPEATED else value
     return values
 
 

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
 
 ELECTION_TIMEOUT_MAX_MS = 50_000
+BACKUP_INTERVAL_MIN_S = 0.1
 SAMPLING_RATE_MAX = 1_000_000
 QUOTA_RECOMMENDED_BYTES = 8 * 1024**3
 REQUEST_RECOMMENDED_BYTES = 10 * 1024**2
@@ -90,6 +91,7 @@ def check(config: Config) -> None:
     if not config.advertise_client_urls:
         raise UnsetAdvertiseClientUrls
     _check_compaction_mode(config)
+    _check_backup(config)
     _check_tracing(config)
     _check_features(config)
     _check_tls_versions(config)
@@ -148,6 +150,8 @@ def find_warnings(config: Config) -> list[tuple[str, dict[str, object]]]:
         found.append(("use default bcrypt cost instead of the invalid given cost", fields))
     if config.auth_token.split(",")[0] == "simple":
         found.append((SIMPLE_TOKEN, {}))
+    if not config.backup_url and (config.backup_recipient or config.is_set("backup-retention")):
+        found.append(("no backup is made, because --backup-url is not set", {}))
     if config.unsafe_no_fsync:
         found.append(("fsync is disabled; a crash of this machine causes data loss", {}))
     ineffective = ineffective_gates(config)
@@ -230,6 +234,17 @@ def _check_compaction_mode(config: Config) -> None:
         raise ConfigError("undefined auto-compaction-mode")
     if mode not in ("periodic", "revision"):
         raise ConfigError(f'unknown auto-compaction-mode "{mode}"')
+
+
+def _check_backup(config: Config) -> None:
+    """Check the times. The package `backup` checks the URL and the recipients."""
+    if config.backup_interval_s < BACKUP_INTERVAL_MIN_S:
+        shown, least = duration_text(config.backup_interval_s), duration_text(BACKUP_INTERVAL_MIN_S)
+        raise ConfigError(f"--backup-interval must be at least {least} (set to {shown})")
+    if config.backup_retention_s <= 0:
+        raise ConfigError(
+            f"--backup-retention must be >0 (set to {duration_text(config.backup_retention_s)})"
+        )
 
 
 def _check_tracing(config: Config) -> None:

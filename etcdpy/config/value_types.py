@@ -26,6 +26,7 @@ T = TypeVar("T")
 TRUE_TEXTS = frozenset(("1", "t", "T", "true", "TRUE", "True"))
 FALSE_TEXTS = frozenset(("0", "f", "F", "false", "FALSE", "False"))
 PARSE_ERROR = "parse error"
+DAY_S = 24 * 3600
 URLS_HINT = "write URLs such as http://127.0.0.1:2379 or https://[::1]:2379, with commas only between them"
 
 
@@ -141,6 +142,14 @@ def load_duration(value: object) -> float:
     return load_integer(-(2**63), DURATION_MAX_NS)(value) / NANOSECONDS
 
 
+def parse_long_duration(text: str) -> float:
+    """Return the seconds of a duration that may begin with days, such as `7d` or `1d12h`."""
+    days = re.match(r"([0-9]{1,5})d", text)
+    if days is None:
+        return parse_duration(text)
+    return int(days[1]) * DAY_S + parse_duration(f"+{text[days.end() :] or 0}")
+
+
 def load_bool(value: object) -> bool:
     if not isinstance(value, bool):
         raise WrongType(json_type(value))
@@ -219,6 +228,21 @@ UINT32 = _integer("uint32", 0, 2**32 - 1)
 MILLISECONDS = _integer("uint", 0, 2**64 - 1, unit="_ms")
 DURATION: ValueType[float] = ValueType(
     "time.Duration", parse_duration, load_duration, duration_text, unit="_s"
+)
+# Only flags of etcdpy have these two types. A config file has them in the same form as the command line.
+LONG_DURATION: ValueType[float] = ValueType(
+    "duration",
+    parse_long_duration,
+    lambda value: parse_long_duration(load_string(value)),
+    duration_text,
+    unit="_s",
+    hint="write a number with a unit, such as 5s, 36h or 7d",
+)
+REPEATED: ValueType[tuple[str, ...]] = ValueType(
+    "[]string",
+    parse_list,
+    lambda value: parse_list(value) if isinstance(value, str) else load_list(value),
+    ",".join,
 )
 STRING_LIST: ValueType[tuple[str, ...]] = ValueType("[]string", parse_list, load_list, ",".join)
 STRING_SET: ValueType[tuple[str, ...]] = ValueType("[]string", parse_set, load_list, ",".join)

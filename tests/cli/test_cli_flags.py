@@ -126,6 +126,10 @@ VALUES = {
     "log-rotation-config-json": '{"maxsize": 7}',
     "warning-apply-duration": "7s",
     "warning-unary-request-duration": "7s",
+    "backup-url": "file:///backup",
+    "backup-retention": "1d12h",
+    "backup-recipient": "age1a,age1b",
+    "backup-interval": "7s",
     "enable-distributed-tracing": "true",
     "distributed-tracing-address": "x",
     "distributed-tracing-service-name": "x",
@@ -216,7 +220,19 @@ def test_flag_is_used_or_refused_or_known_to_be_ineffective(name: str) -> None:
 PACKAGE = Path(ROOT) / "etcdpy"
 SOURCES = {
     path: path.read_text()
-    for name in ("server", "logs", "rpc", "peer", "tls", "cluster", "auth", "tracing", "join", "http1")
+    for name in (
+        "server",
+        "logs",
+        "rpc",
+        "peer",
+        "tls",
+        "cluster",
+        "auth",
+        "tracing",
+        "backup",
+        "join",
+        "http1",
+    )
     for path in (PACKAGE / name).rglob("*.py")
     if path.name != "startup_settings.py"
 } | {path: path.read_text() for path in (PACKAGE / "embed.py", PACKAGE / "cli.py")}

@@ -34,13 +34,16 @@ class Publishing:
         if self.is_published or self._is_publishing or not member.leader_id:
             return
         self._is_publishing = True
+        attempt = self._attempts = self._attempts + 1
+        self.propose(lambda result: self._published(attempt, result))
+
+    def propose(self, done: Callable[[Result], None]) -> None:
+        """Propose the attributes. That may be repeated at any time."""
+        member = self._member
         request = ClusterMemberAttrSetRequest(member_ID=member.member_id)
         request.member_attributes.name = member.config.name
         request.member_attributes.client_urls.extend(member.config.advertise_client_urls)
-        attempt = self._attempts = self._attempts + 1
-        member.propose_internal(
-            "cluster_member_attr_set", request, lambda result: self._published(attempt, result)
-        )
+        member.propose_internal("cluster_member_attr_set", request, done)
 
     def forget_attempt(self) -> None:
         """Stop waiting for the last proposal. A received snapshot may contain it, so it would time out."""

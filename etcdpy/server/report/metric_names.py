@@ -232,6 +232,17 @@ METRICS: Mapping[str, tuple[str, str]] = {
     ),
     "etcdpy_volume_available_bytes": ("gauge", "Free space on the volume of the database or of the log."),
     "etcdpy_volume_size_bytes": ("gauge", "Size of the volume of the database or of the log."),
+    # Only with --backup-url.
+    "etcdpy_backup_archived_index": ("gauge", "Index up to which all changes are known to be archived."),
+    "etcdpy_backup_archived_revision": ("gauge", "Newest revision that is known to be archived."),
+    "etcdpy_backup_failures_total": ("counter", "Number of failed attempts to read or write the archive."),
+    "etcdpy_backup_gaps_total": ("counter", "Number of gaps in the archive that this member has closed."),
+    "etcdpy_backup_last_base_timestamp_seconds": ("gauge", "Time of the newest known base; 0 without one."),
+    "etcdpy_backup_unarchived_age_seconds": (
+        "gauge",
+        "Age of the oldest change that is not known to be restorable from the archive; 0 without one.",
+    ),
+    "etcdpy_backup_uploader": ("gauge", "Whether this member writes the archive. 1 if it does, 0 otherwise."),
     # Metrics of earlier releases, which etcd 3.7 does not have.
     "etcd_debugging_mvcc_range_total": ("counter", "Deprecated: use etcd_mvcc_range_total."),
     "etcd_debugging_store_reads_total": ("counter", "Deprecated: always 0. Use /v2/stats/store."),

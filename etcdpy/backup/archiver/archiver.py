@@ -1,0 +1,339 @@
+"""Decides when a member uploads segments and bases, and when it prunes.
+
+Members do not talk to each other about it. Each looks at the archive when its oldest change is due, and
+uploads what is still missing then. For the member that wrote the last segment that is after one interval,
+for the others a little later, the leader first. So they take over if the uploader dies, lags or cannot reach
+the store. Segments are created conditionally: of two members that upload at once, one continues behind the
+other.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.backup.archiver.backlog import Backlog, NotReady
+from etcdpy.backup.archiver.bases import Bases
+from etcdpy.backup.archiver.entries import without_logins
+from etcdpy.backup.archiver.notes import Place
+from etcdpy.backup.archiver.report import Report
+from etcdpy.backup.archiver.survey import End, Survey, look
+from etcdpy.backup.archiver.tasks import Task, in_thread
+from etcdpy.backup.archiver.timelines import Timelines
+from etcdpy.backup.archiver.upkeep import Upkeep
+from etcdpy.backup.errors import BackupError
+from etcdpy.backup.format import Gap
+from etcdpy.wal import EntryUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from etcdpy.backup.archiver.environment import Environment
+    from etcdpy.backup.format import BaseManifest, SegmentHeader, Timeline
+    from etcdpy.metrics import Family
+
+# Times in intervals. The age of a change at which a member takes over: a new leader, whose predecessor may
+# have been the uploader; any other leader; the other members in the order of their ids.
+NEW_LEADER_AGE = 0.2
+LEADER_AGE = 1.25
+MEMBER_AGES = (1.35, 1.45, 1.5, 1.55)
+RETRY = 0.4
+LIST_EVERY = 12
+# A member that lacks entries, or misses the first base, leaves so much time to the others.
+PATIENCE = 2
+# All timelines are compared so often, also in an idle cluster, whose archive may have been removed.
+SEARCH_S = 3600.0
+# After a longer pause of the process, the marks are approximate until it has caught up.
+PAUSE_S = 1.0
+
+
+class Archiver:
+    """The archiver of one member. Set it as `observer` of the background tasks before the member starts.
+
+    Attributes:
+        survey: the timeline of this member as it was last seen; None until it is found.
+        is_uploader: no other member has written a segment since this one tried to.
+    """
+
+    def __init__(self, environment: Environment) -> None:
+        self._environment = environment
+        self._member = member = environment.member
+        self.backlog = Backlog(environment)
+        self.report = Report(environment)
+        self._timelines = Timelines(environment, self.backlog)
+        self._bases = Bases(environment, self.backlog)
+        self._upkeep = Upkeep(environment, self._bases, self.report, self._base_made)
+        self._task = Task(member)
+        self.survey: Survey | None = None
+        self.is_uploader = False
+        self._has_begun = self._is_new_leader = self._is_confirming = False
+        self._leader_found_at: float | None = None
+        self._started_at = self._ticked_at = self._advanced_at = member.clock()
+        self._retry_at = self._search_at = self._list_at = self._uploaded_at = -math.inf
+        self._looked_bytes = 0
+        self._lacking: tuple[int, float] | None = None  # the end that it cannot continue, and since when
+        self._finishing: tuple[int, Callable[[], None]] | None = None
+
+    def entries_applied(self) -> None:
+        self.backlog.add_applied()
+        if not self._has_begun and self._member.background.publishing.is_published:
+            # From here on the log has an entry that no other history has.
+            self._has_begun = True
+            self._task.start(self._begin())
+
+    def tick(self, now: float) -> None:
+        self._watch_leader(now)
+        self.entries_applied()
+        self.backlog.tick()
+        self.report.tick(self.unarchived_age_s)
+        if self._has_begun and not self._task.is_running and now >= max(self._retry_at, self._due_at()):
+            self._task.start(self._run_round())
+        if self.survey is not None and self.is_uploader and self._finishing is None:
+            self._upkeep.tick(self.survey, self.backlog.last_index)
+        self._maybe_end_finishing()
+
+    def finish(self, done: Callable[[], None]) -> None:
+        """Upload all changes so far. Call `done` after that or after a failure, not while it hangs."""
+        self.backlog.add_applied()
+        self._finishing, self._retry_at = (self.backlog.last_index, done), -math.inf
+        self._maybe_end_finishing()
+        if self._finishing is not None and not self._task.is_running:
+            self._task.start(self._run_round())
+
+    def close(self) -> None:
+        """Give up a base that is being made."""
+        self._bases.close()
+
+    @property
+    def unarchived_age_s(self) -> float:
+        """The age of the oldest change that cannot be restored. Without a base, none can."""
+        since = self.backlog.oldest_change()
+        if self.survey is None or self.survey.base is None:
+            since = self._started_at if since is None else min(since, self._started_at)
+        return 0.0 if since is None else self._member.clock() - since
+
+    def families(self) -> Iterator[Family]:
+        """Yield the metrics."""
+        survey, index, revision, base_ns = self.survey, 0, 0, 0
+        if survey is not None and survey.base is not None:
+            index, revision, base_ns = survey.end.index, survey.end.revision, survey.base.time_ns
+            if self.backlog.oldest_change() is None:
+                index = self.backlog.last_index
+        return self.report.families(
+            self.unarchived_age_s, index, revision, base_ns, is_uploader=self.is_uploader
+        )
+
+    # When to act.
+
+    def _due_at(self) -> float:
+        """Return when the member has to look at the archive."""
+        backlog, limits, survey = self.backlog, self._environment.limits, self.survey
+        if survey is None or backlog.added_bytes - self._looked_bytes >= limits.segment_bytes:
+            return -math.inf
+        due_at = min(self._upload_at(), self._search_at)
+        return due_at if survey.base is not None else min(due_at, self._list_at)
+
+    def _upload_at(self) -> float:
+        """Return when this member uploads the changes that it does not know to be archived."""
+        member, since, interval_s = self._member, self.backlog.oldest_change(), self._environment.interval_s
+        if self.is_uploader and self.backlog.size_bytes >= self._environment.limits.segment_bytes:
+            return -math.inf
+        if since is None:
+            return math.inf
+        if self._finishing is not None:
+            return -math.inf
+        if self.is_uploader:
+            return self._uploaded_at + interval_s
+        if member.is_leader:
+            return since + interval_s * (NEW_LEADER_AGE if self._is_new_leader else LEADER_AGE)
+        ids = [one.id for one in member.state.membership.members if one.id != member.leader_id]
+        rank = sum(one < member.member_id for one in ids)
+        return since + interval_s * MEMBER_AGES[min(rank, len(MEMBER_AGES) - 1)]
+
+    def _watch_leader(self, now: float) -> None:
+        """Notice a new leader, and whether this member may be applying entries that are old."""
+        member, backlog = self._member, self.backlog
+        is_paused = now - self._ticked_at > PAUSE_S + member.config.heartbeat_interval_ms / 1000
+        self._ticked_at = now
+        if member.leader_found_at != self._leader_found_at:
+            self._leader_found_at, self._is_new_leader = member.leader_found_at, member.is_leader
+            backlog.is_catching_up = True
+        if is_paused or not member.leader_id:
+            backlog.is_catching_up = True
+        self._confirm_caught_up()
+
+    def _confirm_caught_up(self) -> None:
+        def confirmed(error: Exception | None) -> None:
+            self._is_confirming = False
+            if error is None and not self._member.is_stopped:
+                self.backlog.add_applied()
+                self.backlog.is_catching_up = False
+
+        if self.backlog.is_catching_up and self._member.leader_id and not self._is_confirming:
+            self._is_confirming = True
+            self._member.confirm_read(confirmed)
+
+    def _maybe_end_finishing(self, *, has_failed: bool = False) -> None:
+        if self._finishing is None:
+            return
+        index, done = self._finishing
+        is_archived = self.backlog.archived_index >= index or self.backlog.oldest_change() is None
+        has_base = self.survey is not None and (
+            self.survey.base is not None or not self._upkeep.is_making_base
+        )
+        if has_failed or not self._has_begun or (is_archived and has_base):
+            self._finishing, self._retry_at = None, math.inf
+            done()
+
+    # One round.
+
+    async def _begin(self) -> None:
+        self._watch_leader(self._member.clock())
+        if self.backlog.notes.place is None:
+            await self._bases.copy_if_small()
+        await self._run_round()
+
+    async def _run_round(self) -> None:
+        clock, has_failed = self._member.clock, False
+        try:
+            await self._round()
+        except (BackupError, NotReady) as error:
+            self._retry_at = max(self._retry_at, clock() + RETRY * self._environment.interval_s)
+            self._list_at = -math.inf
+            has_failed = not self._upkeep.is_making_base
+            if isinstance(error, BackupError):
+                self.report.failed("upload changes", error)
+        else:
+            self.report.succeeded("upload changes")
+        self._maybe_end_finishing(has_failed=has_failed)
+
+    async def _round(self) -> None:
+        clock, backlog = self._member.clock, self.backlog
+        self._looked_bytes = backlog.added_bytes
+        takes_over = not self.is_uploader and clock() >= self._upload_at()
+        lists = clock() >= self._list_at
+        survey = await self._look(lists=lists)
+        if takes_over and not lists and clock() >= self._upload_at():
+            survey = await self._look(lists=True)  # the uploader may be behind a gap
+        is_late = clock() - self._advanced_at > PATIENCE * self._environment.interval_s
+        is_due = clock() >= self._upload_at()
+        self._is_new_leader &= backlog.oldest_change() is None
+        self.is_uploader |= is_due or (survey.base is None and is_late)
+        await self._timelines.probe()
+        if self.is_uploader and survey.base is None:
+            self._upkeep.tick(survey, backlog.last_index)
+        if is_due:
+            last_index, self._uploaded_at = backlog.last_index, clock()
+            try:
+                while self.is_uploader and backlog.archived_index < last_index:
+                    await self._upload()
+            except (BackupError, NotReady):
+                self._uploaded_at = -math.inf
+                raise
+
+    async def _look(self, *, lists: bool) -> Survey:
+        """Find out what the other members have written, and whether the timeline is still this history."""
+        environment, now, before = self._environment, self._member.clock(), self.survey
+        found = None
+        if before is not None and now < self._search_at:
+            found = await in_thread(
+                environment.worker, partial(look, environment.archive, before, lists=lists)
+            )
+            if found is not None and not await self._timelines.is_own(found, before):
+                found = None
+            if found is None:
+                self.report.lost_timeline(before.timeline)
+                self._leave_timeline()
+        if found is None:
+            found, lists = await self._timelines.find(self.survey, self._bases.copied_end), True
+            self._search_at = now + SEARCH_S
+        if self.survey is not None and self.survey is not before and self.survey.timeline == found.timeline:
+            found = replace(found, base=self.survey.base)  # this member has made it meanwhile
+        self._accept(found)
+        assert self.survey is not None, "a timeline was accepted"
+        if lists:
+            self._list_at = now + environment.interval_s * (LIST_EVERY if self.survey.base else RETRY)
+        return self.survey
+
+    def _leave_timeline(self) -> None:
+        self.survey, self.is_uploader, self._started_at = None, False, self._member.clock()
+        self._bases.drop_copy()
+
+    def _accept(self, found: Survey, *, is_own_work: bool = False) -> None:
+        before, timeline, now = self.survey, found.timeline, self._member.clock()
+        if before is None or before.timeline != timeline:
+            self.is_uploader = timeline == self._timelines.created
+            self._advanced_at = now
+            self.report.found_timeline(found, is_new=self.is_uploader)
+        else:
+            end = max(before.end, found.end, key=lambda one: one.index)
+            found = replace(found, end=end)
+            if end.index > before.end.index and not is_own_work:
+                self.is_uploader, self._is_new_leader, self._advanced_at = False, False, now
+        if found.base is not None or not self.is_uploader:
+            self._bases.drop_copy()
+        if found.end.header is not None and (before is None or before.end != found.end):
+            self._upkeep.segment_added(found.end.header)
+        self.survey = found
+        if found.end.index != self.backlog.archived_index:
+            self.backlog.archived_to(found.end.index)
+        self.backlog.notes.place = Place(timeline.id, timeline.created_ns, found.end.index)
+
+    async def _upload(self) -> None:
+        """Upload the next segment."""
+        environment, before = self._environment, self.survey
+        assert before is not None, "the timeline is known"
+        if self._upkeep.is_closing_gap:
+            raise NotReady
+        try:
+            entries, marks = await self.backlog.next_segment()
+        except EntryUnavailable as error:
+            self._close_gap(before, str(error))
+            raise NotReady from error
+
+        def write() -> SegmentHeader:
+            environment.check_room(environment.limits.segment_bytes)
+            return environment.archive.write_segment(
+                before.timeline.id,
+                without_logins(entries),
+                revision_before=before.end.revision,
+                marks=marks,
+                previous=before.end.header,
+                release=environment.release,
+                lease_ttl_min_s=self._member.config.lease_ttl_min_s,
+                anchor=before.end.anchor,
+            )
+
+        self.report.uploading(before.end.header)
+        header = await in_thread(environment.worker, write)
+        end = End.of_segment(header)
+        if not await self._timelines.is_own(Survey(before.timeline, end), before):
+            self.report.lost_timeline(before.timeline)
+            self._leave_timeline()
+            return
+        # Members apply an entry at different times.
+        is_own_work = header.last_index == marks[-1].index and header.marks[-1].time_ns == max(
+            mark.time_ns for mark in (*marks, *(before.end.header.marks if before.end.header else ()))
+        )
+        self._accept(replace(self.survey or before, end=end), is_own_work=is_own_work)
+
+    def _close_gap(self, survey: Survey, reason: str) -> None:
+        """Start a base behind the entries that this member lacks, unless another one uploads them."""
+        member, index = self._member, survey.end.index
+        if self._lacking is None or self._lacking[0] != index:
+            self._lacking = index, member.clock()
+        is_alone = len(member.state.membership.members) == 1
+        if is_alone or member.clock() - self._lacking[1] >= PATIENCE * self._environment.interval_s:
+            gap = Gap(index, f"member {member.member_id:x} could not upload the entries: {reason}")
+            if self._upkeep.close_gap(survey.timeline, gap):
+                self.backlog.needed_from = self.backlog.last_index
+
+    def _base_made(self, timeline: Timeline, base: BaseManifest, gap: Gap | None) -> None:
+        survey, self.backlog.needed_from = self.survey, 0
+        if survey is not None and survey.timeline == timeline:
+            self._accept(
+                Survey(timeline, survey.end if gap is None else End.of_base(base), base), is_own_work=True
+            )
+        self._maybe_end_finishing()

@@ -1,0 +1,261 @@
+"""The applied entries that are not known to be archived, with the revisions and times at which they end.
+
+The newest are in memory. Older ones are read from the write-ahead log, whose files are held for that.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import deque
+from operator import attrgetter
+from typing import TYPE_CHECKING
+
+from etcdpy.backup.archiver.entries import has_no_effect, is_login
+from etcdpy.backup.archiver.notes import Notes
+from etcdpy.backup.archiver.tasks import in_thread
+from etcdpy.backup.format import Anchor, Mark
+from etcdpy.raft import codec as raft_codec
+from etcdpy.server.runtime import NS_PER_S
+from etcdpy.server.space.volumes import PLENTY_BYTES, WAL
+from etcdpy.server.startup.bootstrap import layout
+from etcdpy.wal import EntryUnavailable
+from etcdpy.wal.committed_reader import CommittedReader
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.backup.archiver.environment import Environment
+    from etcdpy.raft.messages import Entry
+
+# What an entry and a batch take in memory beside their data.
+ENTRY_BYTES, BATCH_BYTES = 100, 300
+# Each batch gets a mark, up to so many in a second and in a burst. Further ones share a mark.
+MARK_S = 0.05
+MARKS_BURST = 100
+SHARED_BYTES_MAX = 256 << 10
+# A mark is kept across a restart after this time, or this share of the backlog's age if that is more.
+NOTE_S = 1.0
+NOTE_AGE_SHARE = 0.01
+# A segment ends at a mark. Without one in so many times its usual size, a base is made instead.
+UNMARKED_SEGMENTS_MAX = 8
+
+_DATA, _INDEX = attrgetter("data"), attrgetter("index")
+
+
+class NotReady(Exception):
+    """The member has to catch up or wait before it can continue. That is no failure."""
+
+
+class _Batch:
+    """Consecutive entries with one mark. `since` is when the first was applied; None without an effect."""
+
+    __slots__ = ("entries", "is_approximate", "revision", "since", "size_bytes", "time_ns")
+
+    def __init__(self, since: float | None, *, is_approximate: bool) -> None:
+        self.since = since
+        self.is_approximate = is_approximate
+        self.entries: list[Entry] = []
+        self.size_bytes = self.revision = self.time_ns = 0
+
+    @property
+    def mark(self) -> Mark:
+        return Mark(self.entries[-1].index, self.revision, self.time_ns, self.is_approximate)
+
+
+class Backlog:
+    """The entries behind `archived_index` up to `last_index`.
+
+    Attributes:
+        added_bytes: the size of all entries so far; `size_bytes` is that of those in memory.
+        is_catching_up: entries are applied later than they were committed, so their marks are approximate.
+        needed_from: entries before this index will not be uploaded, because a base is closing a gap.
+    """
+
+    def __init__(self, environment: Environment) -> None:
+        self._environment = environment
+        self._member = member = environment.member
+        self._clock, self._unix_ns = member.clock, environment.platform.unix_ns
+        self._reader = CommittedReader(environment.platform.files, layout(member.config).wal_dir)
+        self.notes = Notes(member)
+        self.archived_index = self.notes.place.archived_index if self.notes.place else 0
+        self.added_bytes = self.size_bytes = self.needed_from = self._noted_bytes = 0
+        self.is_catching_up = True
+        self._batches: deque[_Batch] = deque()
+        self._last_change: Sequence[Entry] = ()
+        self._marks_free_at = 0.0
+        self._unloaded_since: float | None = None  # the oldest change that is not in memory
+        self._begin_at(member.state.backend.consistent_index)
+        self._hold_files()
+
+    def _begin_at(self, index: int) -> None:
+        """Continue behind the member's present state, which it has not reached through `add_applied`."""
+        self._state = self._member.state
+        self.last_index, self._revision = index, self._state.store.revision
+        # The mark of the last entry that is not in memory.
+        self._boundary = Mark(index, self._revision, self._unix_ns(), is_approximate=True)
+        self._batches.clear()
+        self.size_bytes = 0
+        self.is_catching_up = True
+
+    def add_applied(self) -> None:
+        """Take the entries that were applied since the last call. This runs for each batch."""
+        member = self._member
+        low, high = self.last_index + 1, member.applied_index
+        if high < low:
+            return
+        if member.state is not self._state or low < member.node.first_index:
+            if not member.node.has_unsaved_snapshot:
+                self._unloaded_since = self.oldest_change() or self._clock()
+                self.notes.marks = []
+                self._begin_at(high)
+            return
+        entries, revision, now = member.node.entries(low, high), self._state.store.revision, self._clock()
+        is_change = revision != self._revision or not all(map(has_no_effect, entries))
+        size = sum(map(len, map(_DATA, entries))) + ENTRY_BYTES * len(entries)
+        batch = self._batches[-1] if self._batches else None
+        if (
+            batch is None
+            or batch.size_bytes > SHARED_BYTES_MAX
+            or (batch.since is not None) != is_change
+            or (is_change and self._marks_free_at < now + MARKS_BURST * MARK_S)
+        ):
+            self._marks_free_at = min(max(self._marks_free_at, now), now + MARKS_BURST * MARK_S) + MARK_S
+            batch = _Batch(now if is_change else None, is_approximate=self.is_catching_up)
+            self._batches.append(batch)
+            size += BATCH_BYTES
+        batch.entries += entries
+        batch.size_bytes += size
+        batch.revision, batch.time_ns = revision, self._unix_ns()
+        if is_change:
+            self._last_change = batch.entries
+        self.last_index, self._revision = high, revision
+        self.size_bytes += size
+        self.added_bytes += size
+
+    def tick(self) -> None:
+        """Limit the memory, and write the notes."""
+        self._note_mark()
+        while self.size_bytes > self._environment.limits.memory_bytes_max:
+            self._unloaded_since = self.oldest_change() or self._clock()
+            self._drop_batch()
+        self.notes.save()
+        self._hold_files()
+
+    def archived_to(self, index: int) -> None:
+        """Forget the entries up to an index. It goes back if the member changes to another timeline."""
+        self.archived_index = index
+        while self._batches and self._batches[0].entries[-1].index <= index:
+            self._drop_batch()
+        del self.notes.marks[: bisect_right(self.notes.marks, index, key=_INDEX)]
+        self._unloaded_since = None
+
+    def oldest_change(self) -> float | None:
+        """Return when the oldest entry with an effect was applied, on the member's clock."""
+        if self.archived_index < self._boundary.index:
+            if self._unloaded_since is None:
+                age_ns = self._unix_ns() - min(
+                    mark.time_ns for mark in (*self.notes.marks[:1], self._boundary)
+                )
+                self._unloaded_since = self._clock() - max(age_ns, 0) / NS_PER_S
+            return self._unloaded_since
+        return next((batch.since for batch in self._batches if batch.since is not None), None)
+
+    @property
+    def last_mark(self) -> Mark:
+        return self._batches[-1].mark if self._batches else self._boundary
+
+    def anchor(self) -> Anchor | None:
+        """Return the anchor of a recent request."""
+        requests = (
+            one for one in reversed(self._last_change) if one.data and not one.type and not is_login(one)
+        )
+        return next(map(Anchor.of, requests), None)
+
+    def time_ns_of(self, index: int) -> int:
+        """Return the earliest time at which an entry is known to have been applied."""
+        marks = (self._boundary, *(batch.mark for batch in self._batches))
+        return next((mark.time_ns for mark in marks if mark.index >= index), self._unix_ns())
+
+    async def entry(self, index: int) -> Entry | None:
+        """Return an applied entry, or None if the member does not have it any more. Raises NotReady."""
+        node = self._member.node
+        if node.first_index <= index <= min(self._member.applied_index, node.last_index):
+            return node.entries(index, index)[0]
+        for batch in self._batches:
+            if batch.entries[0].index <= index <= batch.entries[-1].index:
+                return batch.entries[index - batch.entries[0].index]
+        try:
+            return (await self._read(index, [index]))[0]
+        except EntryUnavailable:
+            return None
+
+    async def next_segment(self) -> tuple[list[Entry], list[Mark]]:
+        """Return the entries behind `archived_index` that one segment takes, and their marks.
+
+        Raises:
+            EntryUnavailable: the member does not have the first of them.
+            NotReady: it is being saved.
+        """
+        after, segment_bytes = self.archived_index, self._environment.limits.segment_bytes
+        if after < self._boundary.index:
+            noted = [mark for mark in self.notes.marks if after < mark.index <= self._boundary.index]
+            marks = noted if noted and noted[-1].index == self._boundary.index else [*noted, self._boundary]
+            entries = await self._read(after + 1, [mark.index for mark in marks])
+            return entries, [mark for mark in marks if mark.index <= entries[-1].index]
+        entries, marks, size = [], [], 0
+        for batch in self._batches:
+            if size >= segment_bytes and self.size_bytes - size >= segment_bytes:
+                break
+            entries += batch.entries
+            marks.append(batch.mark)
+            size += batch.size_bytes
+        return entries[after + 1 - entries[0].index :], marks
+
+    async def _read(self, low: int, ends: list[int]) -> list[Entry]:
+        """Read from the write-ahead log up to the first of `ends` at which the entries fill a segment."""
+        member, segment_bytes = self._member, self._environment.limits.segment_bytes
+        committed = min(member.applied_index, member.node.saved_index)
+        term = member.node.term_at(committed)
+        if term is None or committed < ends[-1]:
+            raise NotReady
+        bytes_max = UNMARKED_SEGMENTS_MAX * segment_bytes + member.config.max_request_bytes
+
+        def read() -> list[Entry]:
+            encoded, size, stops = [], 0, set(ends)
+            for index, data in enumerate(self._reader.read(low, ends[-1], (committed, term)), low):
+                encoded.append(data)
+                size += len(data) + ENTRY_BYTES
+                if size >= segment_bytes and index in stops:
+                    break
+                if size > bytes_max:
+                    raise EntryUnavailable(f"the entries from {low} on were applied without a backup")
+            return list(map(raft_codec.decode_entry, encoded))
+
+        return await in_thread(self._environment.worker, read)
+
+    def _drop_batch(self) -> None:
+        batch = self._batches.popleft()
+        self._boundary = batch.mark
+        self.size_bytes -= batch.size_bytes
+
+    def _note_mark(self) -> None:
+        marks, last = self.notes.marks, self.last_mark
+        if last.index <= (marks[-1].index if marks else self.archived_index):
+            return
+        since = self.oldest_change()
+        age_s = 0.0 if since is None else self._clock() - since
+        waited_s = (self._unix_ns() - marks[-1].time_ns) / NS_PER_S if marks else age_s
+        is_large = self.added_bytes - self._noted_bytes > self._environment.limits.segment_bytes // 2
+        if is_large or waited_s >= max(NOTE_S, NOTE_AGE_SHARE * age_s):
+            marks.append(last)
+            self._noted_bytes = self.added_bytes
+            del marks[: -self._environment.limits.notes_max]
+
+    def _hold_files(self) -> None:
+        """Keep the files of the write-ahead log that have the backlog, while their volume has room."""
+        volume = self._member.background.space.volumes.by_name.get(WAL)
+        has_room = volume is None or volume.available_bytes > 2 * PLENTY_BYTES
+        is_needed = has_room and self.notes.place is not None
+        self._environment.storage.hold_entries(
+            max(self.archived_index + 1, self.needed_from) if is_needed else 0
+        )

@@ -1,0 +1,57 @@
+"""What the archiver needs to know about the content of entries."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from google.protobuf.message import DecodeError
+
+from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
+from etcdpy.proto.rpc_pb2 import AlarmRequest
+from etcdpy.raft.messages import Entry
+from etcdpy.server.apply.requests import decode_entry, split_request
+from etcdpy.wire.protobuf import encode_varint
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+_LOGIN = "authenticate"
+# Entries without these bytes are no logins, and need not be decoded.
+_LOGIN_TAG = encode_varint(InternalRaftRequest.DESCRIPTOR.fields_by_name[_LOGIN].number << 3 | 2)
+# Requests that change nothing but the revision, if anything.
+_READING_KINDS = frozenset(
+    {_LOGIN, "range", "put", "delete_range", "txn"}
+    | {"auth_status", "auth_user_get", "auth_user_list", "auth_role_get", "auth_role_list"}
+)
+
+
+def without_logins(entries: Sequence[Entry]) -> list[Entry]:
+    """Replace each login, which contains a working token, by an empty entry."""
+    return [
+        Entry(entry.term, entry.index) if _LOGIN_TAG in entry.data and is_login(entry) else entry
+        for entry in entries
+    ]
+
+
+def is_login(entry: Entry) -> bool:
+    if entry.type or not entry.data:
+        return False
+    try:
+        parts = split_request(entry.data) or decode_entry(entry.data)
+    except DecodeError:
+        return False
+    return parts is not None and parts[0] == _LOGIN
+
+
+def has_no_effect(entry: Entry) -> bool:
+    """Return whether an entry that has left the revision as it was has changed nothing else either.
+
+    Logins and health checks of an idle cluster are such entries.
+    """
+    if entry.type or not entry.data:
+        return not entry.type
+    parts = split_request(entry.data)
+    if parts is not None and parts[0] == "alarm":
+        decoded = decode_entry(entry.data)
+        return decoded is not None and decoded[1].action == AlarmRequest.GET
+    return parts is not None and parts[0] in _READING_KINDS

@@ -1,0 +1,72 @@
+"""What the archiver keeps across a restart: its timeline, and marks of the entries that are not archived.
+
+The write-ahead log has these entries, but neither their revisions nor their times. The notes are in the
+bucket `identity`, which is in no snapshot or hash and is flushed together with the applied index.
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import TYPE_CHECKING, NamedTuple
+
+from etcdpy.backend import Bucket
+from etcdpy.backup.format import Mark
+
+if TYPE_CHECKING:
+    from etcdpy.backup.format import Timeline
+    from etcdpy.server.member import Member
+
+_PLACE_KEY = b"backup_place"
+_MARK_PREFIX, _MARKS_END = b"backup_mark/", b"backup_mark0"
+_PLACE = Struct(">16sqQ")
+_MARK = Struct(">QQq?")
+
+
+class Place(NamedTuple):
+    """A timeline of this member's history, and the index up to which it is known to be archived."""
+
+    timeline_id: str
+    created_ns: int
+    archived_index: int
+
+    def is_in(self, timeline: Timeline) -> bool:
+        """The id alone is not enough: it is used again if the archive is deleted."""
+        return (self.timeline_id, self.created_ns) == (timeline.id, timeline.created_ns)
+
+
+class Notes:
+    """Change `place` and `marks`, which ascend; `save` then writes the difference."""
+
+    def __init__(self, member: Member) -> None:
+        self._member = member
+        self._backend = backend = member.state.backend
+        stored = backend.get(Bucket.IDENTITY, _PLACE_KEY) or b""
+        self.place: Place | None = None
+        if len(stored) == _PLACE.size:
+            name, created_ns, index = _PLACE.unpack(stored)
+            self.place = Place(name.decode(errors="replace"), created_ns, index)
+        rows = backend.items(Bucket.IDENTITY, _MARK_PREFIX, _MARKS_END)
+        self.marks = [Mark(*_MARK.unpack(value)) for _, value in rows if len(value) == _MARK.size]
+        self._saved_place, self._saved_marks = self.place, list(self.marks)
+
+    def save(self) -> None:
+        state = self._member.state
+        backend = state.backend
+        if state.applier.is_busy or backend.lack_of_room is not None:
+            return
+        if backend is not self._backend:  # a snapshot from the leader has no notes
+            self._backend, self._saved_place, self._saved_marks = backend, None, []
+        if self.place is not None and self.place != self._saved_place:
+            name, created_ns, index = self._saved_place = self.place
+            backend.put(Bucket.IDENTITY, _PLACE_KEY, _PLACE.pack(name.encode(), created_ns, index))
+        if self.marks != self._saved_marks:
+            saved, wanted = set(self._saved_marks), set(self.marks)
+            for mark in sorted(saved - wanted):
+                backend.delete(Bucket.IDENTITY, _key(mark))
+            for mark in sorted(wanted - saved):
+                backend.put(Bucket.IDENTITY, _key(mark), _MARK.pack(*mark))
+            self._saved_marks = list(self.marks)
+
+
+def _key(mark: Mark) -> bytes:
+    return _MARK_PREFIX + mark.index.to_bytes(8, "big")

@@ -1,0 +1,90 @@
+"""The log lines and metrics of the archiver."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+from etcdpy.durations import duration_text
+from etcdpy.server.report.metric_names import single
+from etcdpy.server.runtime import NS_PER_S
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.backup.archiver.environment import Environment
+    from etcdpy.backup.archiver.survey import Survey
+    from etcdpy.backup.errors import BackupError
+    from etcdpy.backup.format import BaseManifest, Gap, SegmentHeader, Timeline
+    from etcdpy.metrics import Family
+
+# A warning is repeated after this time. It is also the age of a change at which the backup is behind.
+WARNING_S = 60.0
+
+
+class Report:
+    """Logs what the archiver does, and counts its failures and gaps."""
+
+    def __init__(self, environment: Environment) -> None:
+        self._environment = environment
+        self._log, self._clock = environment.member.log, environment.member.clock
+        self.failures = self.gaps = 0
+        self._failing: dict[str, float] = {}  # when each task was last reported
+        self._behind_at = -math.inf
+
+    def tick(self, age_s: float) -> None:
+        limit_s = max(WARNING_S, 3 * self._environment.interval_s)
+        if age_s > limit_s and self._clock() - self._behind_at >= WARNING_S:
+            self._behind_at = self._clock()
+            self._log.warn("backup is behind", age=duration_text(round(age_s)))
+
+    def failed(self, task: str, error: BackupError) -> None:
+        self.failures += 1
+        if self._clock() - self._failing.get(task, -math.inf) >= WARNING_S:
+            self._failing[task] = self._clock()
+            self._log.warn("backup failed", task=task, error=str(error))
+
+    def succeeded(self, task: str) -> None:
+        if self._failing.pop(task, None) is not None:
+            self._log.info("backup works again", task=task)
+
+    def found_timeline(self, survey: Survey, *, is_new: bool) -> None:
+        timeline = survey.timeline
+        if is_new:
+            self._log.info("began a timeline of the backup", timeline=timeline.id, reason=timeline.reason)
+        else:
+            self._log.info("found the timeline of the backup", timeline=timeline.id, index=survey.end.index)
+
+    def lost_timeline(self, timeline: Timeline) -> None:
+        self._log.warn(
+            "the timeline of the backup was removed or damaged, or another cluster has continued it",
+            timeline=timeline.id,
+        )
+
+    def uploading(self, previous: SegmentHeader | None) -> None:
+        if previous is not None and previous.recipients and not self._environment.archive.recipients:
+            self._log.warn("continuing an encrypted backup without encryption; set --backup-recipient")
+
+    def base_made(self, base: BaseManifest, gap: Gap | None, reason: str, took_s: float) -> None:
+        self._log.info(
+            "made a base of the backup",
+            reason=reason,
+            index=base.index,
+            revision=base.revision,
+            size_bytes=base.snapshot.size,
+            took=duration_text(took_s),
+        )
+        if gap is not None:
+            self.gaps += 1
+            self._log.warn("closed a gap in the backup", after_index=gap.after_index, reason=gap.reason)
+
+    def families(
+        self, age_s: float, index: int, revision: int, base_ns: int, *, is_uploader: bool
+    ) -> Iterator[Family]:
+        yield single("etcdpy_backup_archived_index", index)
+        yield single("etcdpy_backup_archived_revision", revision)
+        yield single("etcdpy_backup_failures_total", self.failures)
+        yield single("etcdpy_backup_gaps_total", self.gaps)
+        yield single("etcdpy_backup_last_base_timestamp_seconds", base_ns / NS_PER_S)
+        yield single("etcdpy_backup_unarchived_age_seconds", age_s)
+        yield single("etcdpy_backup_uploader", int(is_uploader))

@@ -1,0 +1,151 @@
+"""Runs the archiver of a real member: its settings, threads, the room on its volumes, and its stop."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
+
+from etcdpy.backend.volume import volume_of
+from etcdpy.backup.archive import Archive
+from etcdpy.backup.archiver.archiver import Archiver
+from etcdpy.backup.archiver.environment import Environment
+from etcdpy.backup.encryption import Recipients
+from etcdpy.backup.errors import BackupError, SettingError, StoreError
+from etcdpy.backup.location import parse_url
+from etcdpy.backup.store import open_store
+from etcdpy.config.value_types import ConfigError
+from etcdpy.durations import duration_text
+from etcdpy.proto.sizes import human_bytes
+from etcdpy.server.space.volumes import PLENTY_BYTES
+from etcdpy.server.startup.bootstrap import layout
+from etcdpy.wal import SEGMENT_BYTES, EntryUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.config.settings import Config
+    from etcdpy.logs.logger import Logger
+    from etcdpy.server.member import Member
+    from etcdpy.server.platform import MemberLoop, Platform
+    from etcdpy.server.runtime import Runtime
+
+T = TypeVar("T")
+
+# A member that stops waits so long for its last upload.
+STOP_S = 2.0
+# An archive on a volume of the member leaves this share of it free, or 1 GiB, and room for the next file of
+# the log and a copy of the database.
+FREE_SHARE = 0.25
+
+
+class Backup:
+    """The continuous backup of one member. Raises ConfigError."""
+
+    archiver: Archiver
+    _member: Member
+
+    def __init__(self, config: Config, log: Logger) -> None:
+        self._archive = archive = open_archive(config)
+        retention, recipients = duration_text(config.backup_retention_s), list(archive.recipients.names)
+        log.info("backup is enabled", url=archive.store.url, retention=retention, recipients=recipients)
+        for warning in find_warnings(config, archive):
+            log.warn(warning)
+
+    def attach(self, runtime: Runtime, platform: Platform) -> None:
+        """Create the archiver for a member that has not started yet."""
+        self._member = member = runtime.member
+        member.background.observer = self.archiver = Archiver(
+            Environment(
+                member=member,
+                storage=runtime.storage,
+                platform=platform,
+                archive=self._archive,
+                worker=DaemonWorker(platform.loop),
+                open_snapshot=partial(runtime.snapshots.open, needs_extension=True),
+                check_room=partial(_check_room, member.config, directory_of(member.config)),
+            )
+        )
+
+    async def stop(self) -> None:
+        """Upload the last changes before the member stops, if the store takes them soon."""
+        member, finished = self._member, asyncio.Event()
+        if not member.is_stopped:
+            self.archiver.finish(finished.set)
+            try:
+                await asyncio.wait_for(finished.wait(), STOP_S)
+            except TimeoutError:
+                member.log.warn("stopping before the backup is complete; it continues at the next start")
+        self.archiver.close()
+
+
+def open_archive(config: Config) -> Archive:
+    """Return the archive of `--backup-url` without contacting it. Raises ConfigError."""
+    flag = "--backup-recipient"
+    try:
+        recipients = Recipients(config.backup_recipient)
+        if not recipients and config.is_set("backup-recipient"):
+            raise SettingError("it is empty; leave it out for an archive without encryption")
+        flag = "--backup-url"
+        return Archive(open_store(config.backup_url), recipients=recipients)
+    except SettingError as error:
+        raise ConfigError(f"{flag}: {error}") from None
+
+
+def directory_of(config: Config) -> Path | None:
+    """Return the directory of the archive, None for a remote one."""
+    location = parse_url(config.backup_url)
+    return None if location.is_remote else Path(location.path).absolute()
+
+
+def find_warnings(config: Config, archive: Archive) -> list[str]:
+    directory = directory_of(config)
+    if directory is None and not archive.recipients:
+        return [
+            "the backup is not encrypted, and contains all values and password hashes; set --backup-recipient"
+        ]
+    if directory is not None and directory.is_relative_to(config.data_dir.absolute()):
+        return ["the backup is in the data directory and would be lost with it; choose another --backup-url"]
+    return []
+
+
+class DaemonWorker:
+    """`Worker` with a thread for each job. The process does not wait for one that hangs."""
+
+    def __init__(self, loop: MemberLoop) -> None:
+        self._loop = loop
+
+    def run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
+        def run_job() -> None:
+            try:
+                self._loop.call_from_thread(partial(done, job(), None))
+            except (BackupError, EntryUnavailable) as error:
+                self._loop.call_from_thread(partial(done, None, error))
+            except BaseException as error:  # noqa: BLE001 - a backup must not end the member
+                self._loop.call_from_thread(partial(done, None, BackupError(repr(error))))
+
+        try:
+            threading.Thread(target=run_job, name="backup", daemon=True).start()
+        except RuntimeError as error:
+            self._loop.call_soon(partial(done, None, BackupError(str(error))))
+
+
+def _check_room(config: Config, directory: Path | None, size_bytes: int) -> None:
+    """Raise StoreError if the archive is on a volume of the member, which needs the remaining room."""
+    if directory is None:
+        return
+    volume = next(filter(None, map(volume_of, (directory, *directory.parents))), None)
+    where = layout(config)
+    own = filter(None, map(volume_of, (where.snap_dir, where.wal_dir)))
+    if volume is None or all(volume.device != one.device for one in own):
+        return
+    kept = (
+        min(int(FREE_SHARE * volume.size_bytes), PLENTY_BYTES) + SEGMENT_BYTES + where.backend.stat().st_size
+    )
+    if volume.available_bytes - size_bytes < kept:
+        raise StoreError(
+            f"{directory} is on the volume of the member's data, which needs the last {human_bytes(kept)}; "
+            "use another volume, or a shorter --backup-retention"
+        )

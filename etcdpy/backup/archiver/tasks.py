@@ -1,0 +1,58 @@
+"""Runs coroutines that wait for a member's callbacks. They need no asyncio, which the simulator lacks."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine, Generator
+
+    from etcdpy.server.member import Member
+    from etcdpy.server.platform import Worker
+
+T = TypeVar("T")
+
+
+class Callback(Generic[T]):
+    """Awaits an operation. `start` receives the function to call with its result or its error."""
+
+    def __init__(self, start: Callable[[Callable[[T | None, Exception | None], None]], object]) -> None:
+        self.start = start
+
+    def __await__(self) -> Generator[Callback[T], Any, T]:
+        return cast("T", (yield self))
+
+
+def in_thread(worker: Worker, job: Callable[[], T]) -> Callback[T]:
+    """Return an awaitable that runs a blocking job."""
+    return Callback(lambda done: worker.run(job, done))
+
+
+class Task:
+    """Runs one coroutine at a time. It is not continued after the member has stopped."""
+
+    def __init__(self, member: Member) -> None:
+        self._member = member
+        self._coroutine: Coroutine[Callback[Any], Any, None] | None = None
+
+    @property
+    def is_running(self) -> bool:
+        return self._coroutine is not None
+
+    def start(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        assert self._coroutine is None, "the task is running"
+        self._coroutine = coroutine
+        self._resume(None, None)
+
+    def _resume(self, result: object, error: Exception | None) -> None:
+        coroutine = self._coroutine
+        assert coroutine is not None, "a callback was called twice"
+        if self._member.is_stopped:
+            coroutine.close()
+            return
+        try:
+            awaited = coroutine.send(result) if error is None else coroutine.throw(error)
+        except StopIteration:
+            self._coroutine = None
+        else:
+            awaited.start(self._resume)

@@ -1,0 +1,146 @@
+"""Decides when the uploader makes a base and when it prunes. Both run beside the upload of segments."""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.backup.archiver.tasks import Task, in_thread
+from etcdpy.backup.errors import BackupError
+from etcdpy.backup.retention import prune
+from etcdpy.server.runtime import NS_PER_S
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.backup.archiver.bases import Bases
+    from etcdpy.backup.archiver.environment import Environment
+    from etcdpy.backup.archiver.report import Report
+    from etcdpy.backup.archiver.survey import Survey
+    from etcdpy.backup.format import BaseManifest, Gap, SegmentHeader, Timeline
+
+BASE_S = 24 * 3600.0
+PRUNE_S = 3600.0
+# A base is due when the entries behind the last one are so many times as large.
+LOG_FACTOR = 2
+# Intervals between two bases of one member, unless nothing can be restored without the second.
+BASE_PAUSE = 12
+# The pause after a failed base doubles from one interval up to this.
+RETRY_S_MAX = 300.0
+
+
+class Upkeep:
+    """The bases and the pruning of one member.
+
+    Args:
+        on_base: called after a base was made, with the gap that it closes.
+    """
+
+    def __init__(
+        self,
+        environment: Environment,
+        bases: Bases,
+        report: Report,
+        on_base: Callable[[Timeline, BaseManifest, Gap | None], None],
+    ) -> None:
+        self._environment = environment
+        self._member = member = environment.member
+        self._bases = bases
+        self._report = report
+        self._on_base = on_base
+        self._base_task, self._prune_task = Task(member), Task(member)
+        self.is_closing_gap = False
+        self._retry_at = self._next_base_at = self._prune_at = -math.inf
+        self._retry_s = 0.0
+        self._pruned_base = ""  # the newest base, if everything before it is pruned
+        # Sums over the segments that this member has seen.
+        self._entries = self._entry_bytes = 0
+        self._other_settings_index = 0
+
+    @property
+    def is_making_base(self) -> bool:
+        return self._base_task.is_running
+
+    def tick(self, survey: Survey, last_index: int) -> None:
+        now = self._member.clock()
+        if not self._base_task.is_running and now >= self._retry_at:
+            reason = self._reason_for_base(survey, last_index)
+            if reason:
+                self._base_task.start(self._make_base(survey.timeline, reason, None))
+        base = survey.base
+        if (
+            base
+            and base.name != self._pruned_base
+            and not self._prune_task.is_running
+            and now >= self._prune_at
+        ):
+            self._prune_at = now + min(PRUNE_S, self._base_s / 4)
+            self._prune_task.start(self._prune(base))
+
+    def close_gap(self, timeline: Timeline, gap: Gap) -> bool:
+        """Start a base that closes a gap. Return False if it has to wait."""
+        if self._base_task.is_running or self._member.clock() < self._retry_at:
+            return False
+        self._base_task.start(self._make_base(timeline, "a gap", gap))
+        return True
+
+    def segment_added(self, header: SegmentHeader) -> None:
+        self._entries += header.last_index + 1 - header.first_index
+        self._entry_bytes += header.entries_bytes
+        if not self._environment.has_settings_of(header):
+            self._other_settings_index = header.last_index
+
+    @property
+    def _base_s(self) -> float:
+        """The time between two bases. A short retention needs them more often, or nothing is pruned."""
+        retention_s = self._member.config.backup_retention_s
+        return min(BASE_S, max(retention_s, BASE_PAUSE * self._environment.interval_s))
+
+    def _reason_for_base(self, survey: Survey, last_index: int) -> str:
+        environment, base = self._environment, survey.base
+        if base is None:
+            return "the timeline has none"
+        if last_index <= base.index or self._member.clock() < self._next_base_at:
+            return ""
+        if not environment.has_settings_of(base) or self._other_settings_index > base.index:
+            return "another release, minimum lease TTL or recipient"
+        entries = survey.end.index - base.index
+        if entries <= 0:
+            return ""
+        if environment.platform.unix_ns() - base.time_ns >= self._base_s * NS_PER_S:
+            return "the age of the last base"
+        log_bytes = entries * self._entry_bytes // max(self._entries, 1)
+        is_large = log_bytes > max(LOG_FACTOR * base.snapshot.content_bytes, environment.limits.log_bytes_min)
+        return "the size of the log" if is_large else ""
+
+    async def _make_base(self, timeline: Timeline, reason: str, gap: Gap | None) -> None:
+        clock, interval_s = self._member.clock, self._environment.interval_s
+        started_at, self.is_closing_gap = clock(), gap is not None
+        try:
+            base = await self._bases.make(timeline, gap)
+        except BackupError as error:
+            self._retry_s = min(max(2 * self._retry_s, interval_s), RETRY_S_MAX)
+            self._retry_at, self.is_closing_gap = clock() + self._retry_s, False
+            self._report.failed("make a base", error)
+            return
+        self._retry_s, self._next_base_at = 0.0, clock() + BASE_PAUSE * interval_s
+        self.is_closing_gap = False
+        self._report.succeeded("make a base")
+        self._report.base_made(base, gap, reason, clock() - started_at)
+        self._on_base(timeline, base, gap)
+
+    async def _prune(self, newest: BaseManifest) -> None:
+        environment, member = self._environment, self._member
+        oldest_ns = environment.platform.unix_ns() - int(member.config.backup_retention_s * NS_PER_S)
+        job = partial(prune, environment.archive, newest.timeline, oldest_ns, lambda: member.is_stopped)
+        try:
+            files = await in_thread(environment.worker, job)
+        except BackupError as error:
+            self._report.failed("remove old files", error)
+            return
+        self._report.succeeded("remove old files")
+        if files:
+            member.log.info("removed old files of the backup", timeline=newest.timeline, files=files)
+        if newest.time_ns <= oldest_ns:
+            self._pruned_base = newest.name

@@ -1,0 +1,246 @@
+"""Real members with `--backup-url`: their settings, threads, snapshots and stop."""
+
+import asyncio
+import subprocess
+import sys
+import threading
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import pytest
+
+from etcdpy import bolt, embed
+from etcdpy.backend.volume import Volume
+from etcdpy.backup.archive import Archive
+from etcdpy.backup.archiver import service
+from etcdpy.backup.catalog import Catalog
+from etcdpy.backup.directory_store import DirectoryStore
+from etcdpy.backup.encryption import Identities, generate_identity
+from etcdpy.backup.store import open_store
+from etcdpy.cli import main
+from etcdpy.config.settings import Config
+from etcdpy.config.sources import load
+from etcdpy.config.value_types import ConfigError
+from etcdpy.proto import rpc_pb2 as pb
+from tests.support.client import Client
+from tests.support.forking import ForkingCluster
+from tests.support.scrape import scrape
+from tests.support.waiting import eventually, wait_until
+
+SECRET = b"a value that nobody may read"
+
+
+@asynccontextmanager
+async def running(tmp_path, **settings):
+    settings = {"backup_url": f"file://{tmp_path}/archive", "backup_interval_s": 0.1, **settings}
+    config = replace(Config.for_test(tmp_path / "data"), unsafe_no_fsync=True, bcrypt_cost=4, **settings)
+    async with embed.member(config) as server:
+        with Client(server.client_urls[0].removeprefix("http://")) as client:
+            yield server, client
+
+
+async def put(client, key=b"key", value=b"value"):
+    return (await asyncio.to_thread(client.put, key, value)).header.revision
+
+
+def timeline_at(tmp_path, *identities):
+    archive = Archive(open_store(f"file://{tmp_path}/archive"), identities=Identities(identities))
+    return Catalog(archive).choose_timeline()
+
+
+def stored_bytes(tmp_path):
+    return b"".join(path.read_bytes() for path in (tmp_path / "archive").rglob("*") if path.is_file())
+
+
+def unpacked_bytes(timeline):
+    pieces = []
+    for base in timeline.bases:
+        timeline.archive.read_base(base, pieces.append)
+        pieces.append(timeline.archive.read_v2(base))
+    for index in timeline.segments:
+        pieces += [entry.data for entry in timeline.archive.read_segment(timeline.id, index)[1]]
+    return b"".join(pieces)
+
+
+def test_all_revisions_are_archived_across_stops(tmp_path):
+    async def run():
+        for _ in range(2):
+            async with running(tmp_path, backup_interval_s=3600.0) as (_, client):
+                for _ in range(3):
+                    revision = await put(client)
+        return revision
+
+    revision = asyncio.run(run())
+    timeline = timeline_at(tmp_path)
+    (span,) = timeline.spans()
+    assert span.last.revision == revision == 7
+    with (tmp_path / "snapshot").open("wb") as file:
+        timeline.archive.read_base(timeline.bases[0], file.write)
+    bolt.check_digest(tmp_path / "snapshot")
+
+
+def test_nothing_is_stored_in_plain_text_with_a_recipient(tmp_path):
+    identity, recipient = generate_identity()
+
+    async def run():
+        async with running(tmp_path, backup_url="") as (_, client):
+            await put(client, b"in the base", SECRET)
+        async with running(tmp_path, backup_recipient=(recipient,)) as (server, client):
+            await wait_until(lambda: server.backup.archiver.unarchived_age_s == 0)
+            await put(client, b"in the log", SECRET)
+
+    asyncio.run(run())
+    timeline = timeline_at(tmp_path, identity)
+    assert unpacked_bytes(timeline).count(SECRET) == 2
+    assert SECRET not in stored_bytes(tmp_path)
+    # Compression alone might hide the value.
+    bodies = [timeline.archive.check_segment(timeline.id, index)[1] for index in timeline.segments]
+    bodies += [timeline.archive.store.read(base.name_of(base.snapshot)) for base in timeline.bases]
+    assert all(body.startswith(b"age-encryption.org/v1\n") for body in bodies)
+
+
+@pytest.mark.parametrize("kind", ["simple", "jwt"])
+def test_the_archive_has_no_tokens(tmp_path, kind):
+    (tmp_path / "key").write_bytes(bytes(range(65, 129)))
+    auth_token = "simple" if kind == "simple" else f"jwt,sign-method=HS256,priv-key={tmp_path}/key"
+    tokens = []
+
+    def enable_auth(client):
+        client.call(pb.AuthUserAddRequest(name="root", password="the password"))
+        client.call(pb.AuthUserGrantRoleRequest(user="root", role="root"))
+        client.call(pb.AuthEnableRequest())
+
+    async def run():
+        # The second start makes another base, because the minimum TTL of leases is another.
+        for election_timeout_ms in (100, 700):
+            settings = {"auth_token": auth_token, "election_timeout_ms": election_timeout_ms}
+            async with running(tmp_path, **settings) as (_, client):
+                if not tokens:
+                    await asyncio.to_thread(enable_auth, client)
+                tokens.append((await asyncio.to_thread(client.log_in, "root", "the password")).token)
+                await put(client, value=SECRET)
+                await wait_until(lambda: len(timeline_at(tmp_path).bases) == len(tokens))
+
+    asyncio.run(run())
+    content = unpacked_bytes(timeline_at(tmp_path)) + stored_bytes(tmp_path)
+    assert SECRET in content
+    words = [word.encode() for token in tokens for word in token.split(".") if len(word) > 10]
+    assert len(words) >= len(tokens)
+    assert not [word for word in [*words, b"the password"] if word in content]
+
+
+def test_a_hanging_store_delays_neither_writes_nor_the_stop(tmp_path, monkeypatch):
+    released = threading.Event()
+    monkeypatch.setattr(service, "STOP_S", 0.05)
+    monkeypatch.setattr(DirectoryStore, "folders", lambda _: released.wait() and [])
+
+    async def run():
+        async with running(tmp_path) as (server, client):
+            assert [await put(client) for _ in range(3)] == [2, 3, 4]
+            assert server.backup.archiver.unarchived_age_s > 0
+
+    try:
+        asyncio.run(run())
+    finally:
+        released.set()
+    assert not (tmp_path / "archive").exists()
+
+
+def test_an_archive_does_not_fill_the_data_volume(tmp_path, monkeypatch):
+    available = [1 << 40]
+    monkeypatch.setattr(service, "volume_of", lambda _: Volume(1, 1 << 40, available[0]))
+
+    async def run():
+        async with running(tmp_path) as (server, client):
+            archiver = server.backup.archiver
+            await wait_until(lambda: archiver.unarchived_age_s == 0)
+            available[0], before = 1 << 30, stored_bytes(tmp_path)
+            revision = await put(client)
+            await wait_until(lambda: archiver.report.failures)
+            assert stored_bytes(tmp_path) == before
+            available[0] = 2 << 30
+            await wait_until(lambda: archiver.unarchived_age_s == 0)
+            assert timeline_at(tmp_path).choose().revision == revision
+
+    asyncio.run(run())
+
+
+@pytest.mark.cluster
+def test_three_members_write_one_timeline_and_take_over(tmp_path):
+    flags = [f"--backup-url=file://{tmp_path}/archive", "--backup-interval=200ms"]
+    with ForkingCluster(tmp_path / "cluster", flags=flags) as cluster:
+
+        def running_values(name):
+            return [scrape(one.endpoint).value(name) for one in cluster.members if one.is_running]
+
+        def put_and_wait():
+            with Client(cluster.leader().endpoint) as client:
+                revision = client.put(b"key").header.revision
+            eventually(lambda: set(running_values("etcdpy_backup_archived_revision")) == {revision})
+            return revision
+
+        put_and_wait()
+        uploaders = running_values("etcdpy_backup_uploader")
+        cluster.kill(cluster.members[uploaders.index(max(uploaders))])
+        revision = put_and_wait()
+        assert set(running_values("etcdpy_backup_gaps_total")) == {0}
+    (span,) = timeline_at(tmp_path).spans()
+    assert span.last.revision == revision
+
+
+def test_a_member_without_the_flag_does_not_import_the_package():
+    code = "import sys, etcdpy.cli, etcdpy.embed; sys.exit('etcdpy.backup' in sys.modules)"
+    subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_recipients_add_up_and_the_retention_takes_days(tmp_path):
+    config = load(["--backup-recipient=a,b", "--backup-recipient", "c", "--backup-retention=1d12h"], {}, [])
+    assert (config.backup_recipient, config.backup_retention_s) == (("a", "b", "c"), 36 * 3600)
+    for recipients in ("a,b", "[a, b]"):
+        (tmp_path / "etcd.yml").write_text(f"backup-recipient: {recipients}\nbackup-retention: 30d\n")
+        config = load([f"--config-file={tmp_path}/etcd.yml"], {}, [])
+        assert (config.backup_recipient, config.backup_retention_s) == (("a", "b"), 30 * 24 * 3600)
+
+
+@pytest.mark.parametrize(
+    ("flag", "line"),
+    [
+        ("--backup-url=ftp://host/backup", "error: --backup-url: the backup URL must be file:///"),
+        (
+            "--backup-url=s3://user:hidden@bucket",
+            "error: --backup-url: the backup URL must not contain a user",
+        ),
+        ("--backup-url=file:///dev/null/archive", "error: --backup-url: /dev/null is not a directory"),
+        ("--backup-url=file://{data}/archive", "warning: the backup is in the data directory"),
+        ("--backup-url=s3://bucket?endpoint=http://127.0.0.1:1", "warning: the backup is not encrypted"),
+        ("--backup-url=", "warning: no backup is made"),
+        ("--backup-recipient=age1wrong", "error: --backup-recipient: "),
+        ("--backup-recipient=", "error: --backup-recipient: it is empty"),
+        ("--backup-interval=1ms", "error: --backup-interval must be at least 100ms"),
+        ("--backup-retention=0", "error: --backup-retention must be >0"),
+    ],
+)
+def test_the_settings_are_checked(tmp_path, capsys, monkeypatch, flag, line):
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+        monkeypatch.setenv(name, "dummy")
+    flags = [
+        f"--data-dir={tmp_path}/data",
+        f"--backup-url=file://{tmp_path}/archive",
+        "--backup-retention=1d",
+    ]
+    status = main(["--check-config", *flags, flag.format(data=tmp_path / "data")])
+    report = capsys.readouterr().err
+    assert line in report
+    assert "hidden" not in report
+    assert bool(status) == line.startswith("error")
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_member_with_a_wrong_recipient_does_not_start(tmp_path):
+    async def run():
+        async with running(tmp_path, backup_recipient=("age1wrong",)):
+            pass
+
+    with pytest.raises(ConfigError, match="--backup-recipient"):
+        asyncio.run(run())
+    assert not list(tmp_path.iterdir())
