@@ -149,6 +149,29 @@ groups:
         Member {{ $labels.server_id }} of {{ $labels.job }} has raised the alarm {{ $labels.alarm_type }}.
         The cluster refuses writes. Remove the cause, then run `etcdctl alarm disarm`.
 
+  # Only members with --backup-url have these metrics.
+  - alert: EtcdBackupLags
+    expr: min by (job) (etcdpy_backup_unarchived_age_seconds) > 60
+    for: 2m
+    labels:
+      severity: critical
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdbackuplags
+      description: >-
+        The changes of the last {{ $value | humanizeDuration }} of {{ $labels.job }} are not in its backup.
+        The members log why they cannot write the archive.
+
+  - alert: EtcdBackupFails
+    expr: increase(etcdpy_backup_failures_total[2h]) > 5 or increase(etcdpy_backup_gaps_total[2h]) > 0
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdbackupfails
+      description: >-
+        {{ $labels.instance }} has repeatedly failed to use the archive, or has left a gap in it.
+        Its log has the reason.
+
   - alert: EtcdFewFileDescriptors
     expr: process_open_fds{job=~".*etcd.*"} / process_max_fds > 0.8
     for: 10m

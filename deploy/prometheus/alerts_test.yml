@@ -63,6 +63,8 @@ tests:
   - {series: 'etcdpy_volume_available_bytes{job="etcd", instance="a", volume="data"}', values: 150x60}
   - {series: 'etcdpy_volume_size_bytes{job="etcd", instance="a", volume="wal"}', values: 1000x60}
   - {series: 'etcdpy_volume_available_bytes{job="etcd", instance="a", volume="wal"}', values: 600-4x60}
+  - {series: 'etcdpy_backup_unarchived_age_seconds{job="etcd", instance="a"}', values: 0+60x60}
+  - {series: 'etcdpy_backup_failures_total{job="etcd", instance="a"}', values: 0+12x60}
   - {series: 'process_open_fds{job="etcd", instance="a"}', values: 900x60}
   - {series: 'process_max_fds{job="etcd", instance="a"}', values: 1000x60}
   - {series: 'certmanager_certificate_expiration_timestamp_seconds{name="etcd-member"}', values: 86400x70}
@@ -72,6 +74,8 @@ tests:
     exp_samples:
     - {labels: '{alertname="EtcdAlarm"}', value: 1}
     - {labels: '{alertname="EtcdBacklogPersists"}', value: 1}
+    - {labels: '{alertname="EtcdBackupFails"}', value: 1}
+    - {labels: '{alertname="EtcdBackupLags"}', value: 1}
     - {labels: '{alertname="EtcdCertificateExpires"}', value: 1}
     - {labels: '{alertname="EtcdEventLoopDelayed"}', value: 1}
     - {labels: '{alertname="EtcdFewFileDescriptors"}', value: 1}
