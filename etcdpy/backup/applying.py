@@ -120,13 +120,25 @@ def _apply_request(state: State, entry: Entry) -> None:
         raise UnreadableEntry(entry.index, entry.term, error) from error
     if decoded is None:
         return
-    applier = state.applier
     kind, request, info = decoded
-    result = applier.apply(kind, request, info, entry.index, False, NO_LIMIT)
-    while result is None:
-        if applier.needs_flush:
-            state.backend.flush_sync()
-        result = applier.resume(NO_LIMIT)
+    if state.applier.apply(kind, request, info, entry.index, False, NO_LIMIT) is None:
+        _finish_large_entry(state)
+
+
+def _finish_large_entry(state: State) -> None:
+    """Apply the staged writes of an entry, such as the deletion of all keys.
+
+    A member keeps them in memory, because a crash must not leave a part of an entry. The database of a replay
+    is not used after a crash, so they are flushed like all others.
+    """
+    applier, backend = state.applier, state.backend
+    assert applier.needs_flush, "without a limit of rows, an entry pauses only to stage its writes"
+    backend.flush_sync()
+    while applier.resume(state.store.rows_max) is None:
+        backend.switch_view()
+        if _is_batch_full(backend):
+            backend.flush_sync()
+        backend.switch_view()
 
 
 def _is_batch_full(backend: Backend) -> bool:

@@ -256,7 +256,8 @@ class TimelineCatalog:
         base = next((one for one in reversed(self.bases) if mark and one.index <= mark.index), None)
         if mark is None or base is None:
             return None
-        is_end = mark.time_ns != time_ns and self.covering(mark.index + 1) is None
+        is_exact = time_ns in (mark.time_ns, mark.time_ns + -mark.time_ns % 1_000_000)  # see `time_text`
+        is_end = not is_exact and self.covering(mark.index + 1) is None
         if is_end and self._listed_index_max > mark.index:
             return None
         return Choice(base, mark.revision, mark.index, mark, is_after_end=is_end and time_ns is not None)

@@ -32,7 +32,9 @@ def newest_accounts(replay: Replay, progress: ShowProgress) -> Accounts:
     Raises:
         BackupError: a file on the way cannot be read.
     """
-    timeline = replay.timeline
+    timeline, end = replay.timeline, replay.timeline.newest()
+    if end is None or end.index <= replay.index:
+        return Accounts.of(replay.state)
     last_index = max([replay.index, *(span.last.index for span in timeline.spans())])
     with temporary_backend(replay.directory / "accounts.db") as backend:
         _copy_latest(replay, backend, progress)

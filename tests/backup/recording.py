@@ -129,7 +129,7 @@ def record(kind, directory, *, has_v2=False):
         for number, name in enumerate(_script(client, server.endpoint if has_v2 else "")):
             content = Content.of_server(client)  # this also appends entries
             status = client.call(pb.StatusRequest())
-            mark = Mark(status.raftIndex, status.header.revision, (START_S + 60 * number) * 10**9)
+            mark = Mark(status.raftIndex, status.header.revision, (START_S + 60 * number) * 10**9 - 1)
             snapshot = client.snapshot() if name in BASES else b""
             points[name] = Point(mark, content, client.hash_kv().hash, snapshot)
         server.stop()

@@ -89,6 +89,34 @@ def test_unflushed_changes_are_bounded(state, monkeypatch):
     assert max(pending) < 300
 
 
+@pytest.mark.parametrize(
+    "large",
+    [
+        ("delete_range", pb.DeleteRangeRequest(key=b"\0", range_end=b"\0")),
+        ("lease_revoke", pb.LeaseRevokeRequest(ID=1)),
+    ],
+    ids=["delete", "revoke"],
+)
+def test_a_large_entry_is_flushed_in_parts(state, monkeypatch, large):
+    puts = [("put", pb.PutRequest(key=b"%d" % number, lease=1)) for number in range(2100)]
+    entries = entries_of(("lease_grant", pb.LeaseGrantRequest(ID=1)), *puts, large, puts[0])
+    apply_entries(state, entries[:-2])
+    monkeypatch.setattr(applying, "BATCH_OPERATIONS_MAX", 1000)
+    flushes = state.backend.flushed_batches
+    apply_entries(state, entries[:-1])
+    assert state.backend.flushed_batches > flushes + 4
+    assert (state.store.revision, state.store.counts.total, state.store.range(b"0", b"a").count) == (
+        2102,
+        0,
+        0,
+    )
+    assert (
+        len(list(state.store.events_between(2102, 2102)))
+        == state.store.range(b"0", b"a", revision=2101).count
+        == 2100
+    )
+
+
 def test_a_revision_is_the_state_right_after_its_write(recording, tmp_path):
     timeline, points = timeline_at(recording.write(tmp_path / "archive")), recording.points
     assert points["last put"].mark.revision == points["end"].mark.revision

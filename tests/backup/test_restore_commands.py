@@ -252,6 +252,10 @@ def test_a_moment_in_a_recorded_gap_is_refused(recording, points, tmp_path):
     lost = points["users"].mark
     for flag in (f"--revision={lost.revision}", f"--time={time_text(lost.time_ns)}", f"--index={lost.index}"):
         assert "a gap: the store was down" in refused("export", url, "file", flag)
+    before = backup_json("list", url)["timelines"][0]["spans"][0]
+    assert (
+        backup_json("export", url, "whole", f"--time={before['last_time']}")["index"] == before["last_index"]
+    )
     assert "not in the archive yet" in refused("export", url, "file", "--revision=1000")
     assert "before the oldest" in refused("export", url, "file", "--time=2000-01-01T00:00Z")
     assert "a gap: the store was down" in run_utl("backup", "verify", url).output
