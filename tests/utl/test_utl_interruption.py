@@ -13,10 +13,10 @@ from tests.support.backups import sample_snapshot
 from tests.support.groups import sized
 
 # Sends a signal at every n-th step, each in a process of its own. A step is a use of a file or a report of
-# progress. The sort gets so little memory that it needs temporary files.
+# progress. The sort gets so little memory that it needs temporary files. The last arguments are the command.
 SCRIPT = """
 import functools, json, os, signal, sys
-import etcdpy.peer.initial_cluster, gzip
+import etcdpy.peer.initial_cluster, etcdpy.utl.backup, gzip
 from etcdpy.commandline.progress import Progress
 from etcdpy.utl import database
 from etcdpy.utl.main import main
@@ -34,7 +34,7 @@ def stop_at(step, number):
         if left == 0:
             os.kill(os.getpid(), number)
     def audit(event, arguments):
-        if event in ("open", "os.mkdir", "os.rename", "os.remove", "os.rmdir", "os.truncate"):
+        if event in ("open", "os.mkdir", "os.link", "os.rename", "os.remove", "os.rmdir", "os.truncate"):
             if "runs/" in str(arguments[0]) or event == "os.truncate":
                 count()
     Progress.advance = count
@@ -47,7 +47,7 @@ while not codes or codes[-1][1]:
     child = os.fork()
     if not child:
         stop_at(run * int(sys.argv[2]), number)
-        os._exit(main(["snapshot", "restore", "file", f"--data-dir=runs/{run}/data"]))
+        os._exit(main([word.replace("RUN", str(run)) for word in sys.argv[3:]]))
     codes.append((number, os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])))
 sys.stdout.write(json.dumps(codes))
 """
@@ -57,7 +57,8 @@ def interrupt_at_every_step(utl, *signals):
     """Yield the data directory of each run that has no result. Check that the others are complete."""
     (utl.directory / "file").write_bytes(gzip.compress(sample_snapshot()))
     (utl.directory / "runs").mkdir()
-    done = utl.run_script(SCRIPT, json.dumps(signals), sized(5, 1))
+    command = ("snapshot", "restore", "file", "--data-dir=runs/RUN/data")
+    done = utl.run_script(SCRIPT, json.dumps(signals), sized(5, 1), *command)
     assert done.code == 0, done.errors
     assert done.error_text == ""
     codes = json.loads(done.output)

@@ -6,9 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.backup.errors import BackupError, SettingError
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CommandError
-from etcdpy.utl.backup.export import export
-from etcdpy.utl.backup.inspection import list_archive, verify
-from etcdpy.utl.backup.restore import restore
+from etcdpy.utl.backup import export, inspection, restore
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -17,7 +15,12 @@ if TYPE_CHECKING:
 
 __all__ = ["run_command"]
 
-COMMANDS: Final = {"export": export, "list": list_archive, "restore": restore, "verify": verify}
+COMMANDS: Final = {
+    "export": export.export,
+    "list": inspection.list_archive,
+    "restore": restore.restore,
+    "verify": inspection.verify,
+}
 
 
 def run_command(name: str, arguments: Sequence[str], options: Options) -> None:
