@@ -1,0 +1,136 @@
+"""Measures the replay of a backup: entries per second, and memory for an archive ten times as large.
+
+    python -m benchmarks.replay --directory D [--keys 100000] [--entries 200000] [--save replay]
+
+The archive has a base with so many keys, and a log of puts and of Kubernetes' updates (a Txn with a compare)
+to random keys, with a compaction after each 50,000 entries. Values have 100 bytes. The rate includes reading
+and checking the segments, the compactions and the flushes, but not the base. Memory is the most that a whole
+`etcdpyutl backup restore` takes, without pages of files, which the kernel can reclaim at any time. The exit
+code is 1 if the rate is below 50,000.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import subprocess
+import sys
+import tempfile
+import time
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from random import Random
+from typing import TYPE_CHECKING
+
+from etcdpy.backup.archive import Archive, BaseState
+from etcdpy.backup.bases import no_progress, opened_base
+from etcdpy.backup.catalog import Catalog
+from etcdpy.backup.format import Mark, Timeline
+from etcdpy.backup.replay import apply_segment
+from etcdpy.backup.store import open_store
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.raft.messages import Entry, EntryType
+from etcdpy.server.apply.requests import encode_request
+
+from .store_files import key, write_snapshot
+from .tools import machine, memory_bytes, report
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+VALUE_BYTES = 100
+SEGMENT_ENTRIES = 20_000
+COMPACTION_ENTRIES = 50_000
+RATE_MIN = 50_000
+TIMELINE = Timeline(id="0" * 16, cluster_id=1, created_ns=0, reason="benchmark")
+
+
+def log_entries(keys: int, count: int) -> Iterator[tuple[Entry, int]]:
+    """Yield the entries after the base, each with the revision that it gives."""
+    rng, revision = Random(1), keys + 1
+    for index in range(2, count + 2):
+        put = pb.PutRequest(key=key(rng.randrange(keys)), value=rng.randbytes(VALUE_BYTES))
+        if index % COMPACTION_ENTRIES == 0:
+            kind, data = "compaction", pb.CompactionRequest(revision=revision).SerializeToString()
+        elif index % 2:
+            kind, data = "put", put.SerializeToString()
+        else:
+            exists = pb.Compare(key=put.key, target=pb.Compare.MOD, result=pb.Compare.GREATER, mod_revision=0)
+            update = pb.TxnRequest(compare=[exists], success=[pb.RequestOp(request_put=put)])
+            kind, data = "txn", update.SerializeToString()
+        revision += kind != "compaction"
+        yield Entry(2, index, EntryType.NORMAL, encode_request(kind, data, index)), revision
+
+
+def write_archive(directory: Path, keys: int, count: int) -> Archive:
+    """Write a base and a log into the folder `archive`."""
+    archive, snapshot = Archive(open_store((directory / "archive").as_uri())), directory / "snapshot"
+    archive.create_timeline(TIMELINE)
+    write_snapshot(snapshot, keys, 1, VALUE_BYTES)
+    state = BaseState(index=1, term=1, revision=keys + 1, time_ns=0, release="", lease_ttl_min_s=2)
+    with snapshot.open("rb") as file:
+        archive.write_base(TIMELINE, state, iter(partial(file.read, 1 << 20), b""))
+    snapshot.unlink()
+    header, log = None, log_entries(keys, count)
+    while part := list(islice(log, SEGMENT_ENTRIES)):
+        last, revision = part[-1]
+        header = archive.write_segment(
+            TIMELINE.id,
+            [entry for entry, _ in part],
+            revision_before=state.revision if header is None else header.revision_after,
+            marks=[Mark(last.index, revision, last.index)],
+            previous=header,
+            release="",
+            lease_ttl_min_s=2,
+        )
+    return archive
+
+
+def measure_replay(archive: Archive, directory: Path, count: int) -> dict[str, float]:
+    """Return the entries per second of elapsed time and of processor time."""
+    timeline = Catalog(archive).choose_timeline()
+    with opened_base(archive, timeline.bases[0], directory, no_progress) as state:
+        began, cpu_began = time.perf_counter(), time.process_time()
+        for header, entries in timeline.entries(1, count + 1):
+            apply_segment(state, header, entries)
+        seconds, cpu_seconds = time.perf_counter() - began, time.process_time() - cpu_began
+    return {"entries_per_s": round(count / seconds), "entries_per_cpu_s": round(count / cpu_seconds)}
+
+
+def measure_restore(archive: Archive, directory: Path) -> dict[str, float]:
+    """Return the duration and the most memory of a restore."""
+    command = [sys.executable, "-m", "etcdpy.utl.main", "backup", "restore", archive.store.url]
+    began, most = time.perf_counter(), 0
+    with subprocess.Popen(command, cwd=directory, stdout=subprocess.DEVNULL) as process:
+        while process.poll() is None:
+            most = max(most, memory_bytes(process.pid).get("own", 0))
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(0.02)
+    if process.returncode:
+        raise SystemExit("the restore has failed")
+    return {"restore_s": round(time.perf_counter() - began, 1), "memory_mib": most >> 20}
+
+
+def main() -> int:
+    """Measure both sizes."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--directory", type=Path, required=True)
+    parser.add_argument("--keys", type=int, default=100_000)
+    parser.add_argument("--entries", type=int, default=200_000)
+    parser.add_argument("--save")
+    options = parser.parse_args()
+    options.directory.mkdir(parents=True, exist_ok=True)
+    sizes = []
+    for factor in (1, 10):
+        keys, count = factor * options.keys, factor * options.entries
+        with tempfile.TemporaryDirectory(dir=options.directory.resolve()) as name:
+            archive = write_archive(Path(name), keys, count)
+            measured = measure_replay(archive, Path(name), count) | measure_restore(archive, Path(name))
+            sizes.append({"keys": keys, "entries": count} | measured)
+    report({"machine": machine(), "sizes": sizes}, options.save)
+    return 0 if all(size["entries_per_s"] >= RATE_MIN for size in sizes) else 1
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())
