@@ -1,0 +1,1 @@
+"""Counts the instructions that a member needs for a call; see `__main__`."""

@@ -1,0 +1,126 @@
+"""The calls whose instructions are counted. Each load returns how many calls or events it has caused."""
+
+from __future__ import annotations
+
+import random
+from typing import TYPE_CHECKING
+
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from google.protobuf.message import Message
+
+    from .connection import Connection
+
+KEYS = 10_000
+PREFIX, PREFIX_END = b"/bench/keys/", b"/bench/keys0"
+VALUE_BYTES = (64, 448)
+BATCH_CALLS = 100
+# The member flushes its database after this many puts, so each load that writes makes a multiple of them.
+FLUSH_PUTS = 1_000
+CALLS = 2 * FLUSH_PUTS
+PAGE_KEYS, LISTS = 500, 2
+WATCHERS, WATCHED_CALLERS = 100, 10
+LEASES = 100
+# As large as the ids that members assign.
+FIRST_LEASE = 0x694D_8F3C_0000_0000
+
+PUT = "/etcdserverpb.KV/Put"
+RANGE = "/etcdserverpb.KV/Range"
+
+
+class Loads:
+    """Calls at one member, with keys and values that vary but are the same in each run."""
+
+    def __init__(self, connect: Callable[[], Connection]) -> None:
+        self._connection, self._watches = connect(), connect()
+        self._random = random.Random(1)
+
+    def fill(self) -> None:
+        """Write all keys and grant the leases."""
+        for first in range(0, KEYS, BATCH_CALLS):
+            self._connection.call(PUT, [self._put(_key(n)) for n in range(first, first + BATCH_CALLS)])
+        grants = [pb.LeaseGrantRequest(ID=FIRST_LEASE + number, TTL=36_000) for number in range(LEASES)]
+        self._connection.call("/etcdserverpb.Lease/LeaseGrant", grants)
+
+    def put(self) -> int:
+        """Puts of 100 callers."""
+        return self._calls(PUT, self._put)
+
+    def single_put(self) -> int:
+        """Puts of one caller."""
+        return self._calls(PUT, self._put, FLUSH_PUTS, 1)
+
+    def txn(self) -> int:
+        """Txns as Kubernetes updates an object: compare, then put, else read."""
+        return self._calls("/etcdserverpb.KV/Txn", self._txn)
+
+    def get(self) -> int:
+        """Linearizable reads of one key."""
+        return self._calls(RANGE, lambda key: pb.RangeRequest(key=key))
+
+    def page(self) -> int:
+        """Pages of lists, as Kubernetes reads them: one after the other, at the first one's revision."""
+        pages = 0
+        for _ in range(LISTS):
+            first = _key(self._random.randrange(PAGE_KEYS))
+            request = pb.RangeRequest(key=first, range_end=PREFIX_END, limit=PAGE_KEYS)
+            page = pb.RangeResponse(more=True)
+            while page.more:
+                page = pb.RangeResponse.FromString(self._connection.call(RANGE, [request])[0])
+                request.key = page.kvs[-1].key + b"\0"
+                request.revision = request.revision or page.header.revision
+                pages += 1
+        return pages
+
+    def event(self) -> int:
+        """Events for watchers of all keys, including the puts of ten callers that cause them."""
+        watch = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=PREFIX, range_end=PREFIX_END))
+        streams = self._watches.open("/etcdserverpb.Watch/Watch", [watch] * WATCHERS)
+        for _ in streams:
+            self._watches.receive()
+        for _ in range(FLUSH_PUTS // WATCHED_CALLERS):
+            missing = WATCHERS * self._calls(PUT, self._put, WATCHED_CALLERS, WATCHED_CALLERS)
+            while missing:
+                missing -= len(pb.WatchResponse.FromString(self._watches.receive()).events)
+        self._watches.cancel(streams)
+        self._watches.call(RANGE, [pb.RangeRequest(key=PREFIX)])
+        return WATCHERS * FLUSH_PUTS
+
+    def renewal(self) -> int:
+        """Renewals of leases, each on a stream of its own, as `KeepAliveOnce` makes them."""
+        for _ in range(CALLS // BATCH_CALLS):
+            ids = [FIRST_LEASE + self._random.randrange(LEASES) for _ in range(BATCH_CALLS)]
+            requests = [pb.LeaseKeepAliveRequest(ID=lease_id) for lease_id in ids]
+            streams = self._connection.open("/etcdserverpb.Lease/LeaseKeepAlive", requests)
+            for _ in streams:
+                assert pb.LeaseKeepAliveResponse.FromString(self._connection.receive()).TTL > 0
+            self._connection.cancel(streams)
+        return CALLS
+
+    def _calls(
+        self, path: str, request: Callable[[bytes], Message], calls: int = CALLS, batch: int = BATCH_CALLS
+    ) -> int:
+        for _ in range(calls // batch):
+            self._connection.call(path, [request(self._any_key()) for _ in range(batch)])
+        return calls
+
+    def _any_key(self) -> bytes:
+        return _key(self._random.randrange(KEYS))
+
+    def _put(self, key: bytes) -> pb.PutRequest:
+        return pb.PutRequest(key=key, value=self._random.randbytes(self._random.randint(*VALUE_BYTES)))
+
+    def _txn(self, key: bytes) -> pb.TxnRequest:
+        exists = pb.Compare(key=key, target=pb.Compare.MOD, result=pb.Compare.GREATER, mod_revision=1)
+        return pb.TxnRequest(
+            compare=[exists],
+            success=[pb.RequestOp(request_put=self._put(key))],
+            failure=[pb.RequestOp(request_range=pb.RangeRequest(key=key))],
+        )
+
+
+def _key(number: int) -> bytes:
+    return b"%b%08d" % (PREFIX, number)

@@ -1,0 +1,169 @@
+"""The settings in which calls are counted: a member alone, with TLS and auth, and as one of three.
+
+Each setting starts its members and yields its cases. The first member runs under callgrind.
+"""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.proto import auth_pb2
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.testing.cluster import Cluster, MemberFailed
+from etcdpy.testing.ports import free_ports
+from tests.support.pki import Authority
+
+from .callgrind import MEMBER_PROGRAM, Callgrind
+from .connection import Connection
+from .loads import FLUSH_PUTS, PREFIX, PREFIX_END, Loads
+
+if TYPE_CHECKING:
+    import ssl
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
+
+    from google.protobuf.message import Message
+
+    from etcdpy.testing.cluster import ClusterMember
+
+# Little may depend on time: ticks are rare, the log is not synced, and flushes follow the number of changes.
+# A put changes three rows, or two if its key is in the batch already.
+FLAGS = (
+    "--heartbeat-interval=2000",
+    "--election-timeout=10000",
+    "--unsafe-no-fsync",
+    "--backend-batch-interval=1h",
+    f"--backend-batch-limit={FLUSH_PUTS * 29 // 10}",
+    "--warning-apply-duration=1h",
+    "--warning-unary-request-duration=1h",
+)
+# Under valgrind, a start on a busy machine takes longer than one wait of `Cluster`.
+START_WAITS = 10
+
+
+@dataclass(frozen=True)
+class Case:
+    """`count` makes the calls, and returns the instructions for one of them and the file of the profile."""
+
+    name: str
+    count: Callable[[], tuple[int, Path]]
+
+
+class Members:
+    """Running members, and the connections to them."""
+
+    def __init__(self, cluster: Cluster, callgrind: Callgrind, stack: ExitStack) -> None:
+        self.cluster, self._callgrind, self._stack = cluster, callgrind, stack
+        self.counted = cluster.members[0]
+
+    def connect(self, port: int, tls: ssl.SSLContext | None = None) -> Connection:
+        """Open a connection, which is closed with the members."""
+        return self._stack.enter_context(closing(Connection(port, tls)))
+
+    def loads(self, member: ClusterMember) -> Loads:
+        """Return the loads for one member."""
+        return Loads(partial(self.connect, member.client_port))
+
+    def cases(self, setting: str, *loads: Callable[[], int]) -> Iterator[Case]:
+        """Yield one case for each load."""
+        assert self.counted.process is not None
+        count = partial(self._callgrind.count, self.counted.process.pid)
+        for load in loads:
+            yield Case(f"{setting}: {load.__name__.replace('_', ' ')}", partial(count, load))
+
+    def move_leader(self, target: ClusterMember) -> None:
+        """Make a member the leader."""
+        status = self.connect(target.client_port).call(
+            "/etcdserverpb.Maintenance/Status", [pb.StatusRequest()]
+        )
+        request = pb.MoveLeaderRequest(targetID=pb.StatusResponse.FromString(status[0]).header.member_id)
+        self.connect(self.cluster.leader().client_port).call(
+            "/etcdserverpb.Maintenance/MoveLeader", [request]
+        )
+
+
+@contextmanager
+def _started(directory: Path, python: str, ports: list[int], *flags: str) -> Iterator[Members]:
+    """Start one member for each two ports: that for clients and that for peers."""
+    command = (python, "-c", MEMBER_PROGRAM)
+    cluster = Cluster(directory, len(ports) // 2, flags=(*FLAGS, *flags), command=command, ports=ports)
+    callgrind = Callgrind(directory)
+    cluster.members[0].command_prefix = callgrind.prefix
+    with ExitStack() as stack:
+        stack.callback(cluster.stop)
+        for member in cluster.members:
+            member.working_directory = directory  # not the source tree, which would be imported
+            cluster.launch(member)
+        for member in cluster.members:
+            _wait_ready(cluster, member)
+        yield Members(cluster, callgrind, stack)
+
+
+def _wait_ready(cluster: Cluster, member: ClusterMember) -> None:
+    for waits_left in reversed(range(START_WAITS)):
+        try:
+            return cluster.wait_ready(member)
+        except MemberFailed:
+            if not waits_left or not member.is_running:
+                raise
+    return None
+
+
+def alone(directory: Path, python: str) -> Iterator[Case]:
+    """One member, without TLS and auth."""
+    with _started(directory, python, free_ports(2)) as members:
+        loads = members.loads(members.counted)
+        loads.fill()
+        yield from members.cases(
+            "alone", loads.put, loads.txn, loads.single_put, loads.get, loads.page, loads.event, loads.renewal
+        )
+
+
+def secured(directory: Path, python: str) -> Iterator[Case]:
+    """One member with TLS and auth. The user is named by a certificate, and has the rights for a prefix."""
+    authority = Authority(directory / "pki")
+    plain_port, peer_port, tls_port = free_ports(3)
+    flags = (
+        f"--listen-client-urls=http://127.0.0.1:{plain_port},https://127.0.0.1:{tls_port}",
+        *authority.server().server_flags,
+        "--client-cert-auth",
+        f"--trusted-ca-file={authority.ca}",
+    )
+    with _started(directory, python, [plain_port, peer_port], *flags) as members:
+        members.loads(members.counted).fill()
+        root = members.connect(plain_port)
+        for method, request in _enabling_auth("app"):
+            root.call(f"/etcdserverpb.Auth/{method}", [request])
+        loads = Loads(partial(members.connect, tls_port, authority.trust(authority.client("app"), ["h2"])))
+        yield from members.cases("secured", loads.put, loads.txn, loads.get, loads.page, loads.event)
+
+
+def _enabling_auth(user: str) -> Iterator[tuple[str, Message]]:
+    for name in ("root", user):
+        yield "UserAdd", pb.AuthUserAddRequest(name=name, options=auth_pb2.UserAddOptions(no_password=True))
+        yield "RoleAdd", pb.AuthRoleAddRequest(name=name)
+        yield "UserGrantRole", pb.AuthUserGrantRoleRequest(user=name, role=name)
+    permission = auth_pb2.Permission(permType=auth_pb2.Permission.READWRITE, key=PREFIX, range_end=PREFIX_END)
+    yield "RoleGrantPermission", pb.AuthRoleGrantPermissionRequest(name=user, perm=permission)
+    yield "AuthEnable", pb.AuthEnableRequest()
+
+
+def three(directory: Path, python: str) -> Iterator[Case]:
+    """One of three members: the leader, a follower of calls at the leader, and one that forwards calls."""
+    with _started(directory, python, free_ports(6)) as members:
+        counted, other, third = members.cluster.members
+        members.move_leader(counted)
+        here, there = members.loads(counted), members.loads(other)
+        here.fill()
+        yield from members.cases("leader", here.put, here.txn, here.single_put, here.get, here.renewal)
+        members.move_leader(other)
+        # Now each batch waits for the counted member, so it cannot fall behind and join two of them.
+        members.cluster.kill(third)
+        yield from members.cases("follower", there.put, there.txn, there.single_put)
+        yield from members.cases("forwarding", here.put, here.txn, here.get, here.renewal)
+
+
+SETTINGS = {"alone": alone, "secured": secured, "three": three}
