@@ -44,7 +44,7 @@ class Echo:
     def on_data(self, stream_id: int, data: bytes, end_stream: bool) -> None:
         if end_stream:
             self.calls += 1
-            self.engine.send_response(stream_id, RESPONSE_HEADERS, [REPLY], TRAILERS)
+            self.engine.send_response(stream_id, RESPONSE_HEADERS, REPLY, TRAILERS)
 
     def on_trailers(self, stream_id: int, trailers: tuple[tuple[str, str], ...]) -> None:
         pass

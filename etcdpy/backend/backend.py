@@ -213,7 +213,9 @@ class Backend(Layers):
         """
         if self._flushing or self.failure is not None:
             return False
-        operations = sum(map(len, self._open_values)) + self._open.shelved  # `operations`, without a call
+        operations = self._open.shelved  # `operations`, without a call
+        for values in self._open_values:
+            operations += len(values)
         since = now - self._flushed_at
         if operations >= self.batch_operations_max and since >= self._pause_s:
             self._flushed_at = now

@@ -38,7 +38,7 @@ Methods for the layer above
 ---------------------------
 
 - ``prepare_headers(pairs) -> PreparedHeaders``: encode headers once for all streams of all connections.
-- ``engine.send_response(id, prepared, [bytes, ...], prepared)``: headers, one message, trailers; the fast
+- ``engine.send_response(id, prepared, bytes, prepared)``: headers, one message, trailers; the fast
   path.
 - ``engine.send_headers(id, prepared or pairs, end_stream=False)``: with end_stream also trailers, which are
   sent after the data queued before them.

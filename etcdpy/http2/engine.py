@@ -24,6 +24,7 @@ from etcdpy.http2.limits import Limits, TokenBucket
 from etcdpy.http2.request_cache import RequestCache
 from etcdpy.http2.sender import Sender, Stream
 from etcdpy.http2.stream_states import State, Verdict, verdict_on
+from etcdpy.wire.integers import read_u32
 
 _OPEN: Final = State.OPEN
 _HALF_CLOSED_REMOTE: Final = State.HALF_CLOSED_REMOTE
@@ -347,24 +348,26 @@ class Engine(Sender):
 
     def _parse(self, data: bytes, frames_max: int, queued_bytes_max: int) -> int:
         """Handle whole frames; return the position of the first byte that was not handled."""
-        unpack = frames.FRAME_HEADER.unpack_from
         frame_bytes_max = self._limits.frame_bytes_max
         size = len(data)
         position = 0
         for _ in range(frames_max):
             if size - position < 9:
                 break
-            high, low, frame_type, flags, stream_id = unpack(data, position)
-            length = high << 16 | low
+            length_and_type = read_u32(data, position)
+            length, frame_type = length_and_type >> 8, length_and_type & 0xFF
             if length > frame_bytes_max:
                 raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, f"frame of {length} bytes")
             start = position + 9
             end = start + length
             if end > size:
                 break
-            known_type = frame_type if frame_type < 10 else 10  # noqa: FURB136 (min costs 60 ns)
+            flags, stream_id = data[position + 4], read_u32(data, position + 5) & STREAM_ID_MAX
             self._next_frame_start = end
-            self._table[known_type](flags, stream_id & STREAM_ID_MAX, data, start, end)
+            if frame_type == HEADERS and self._table is self._usual_table:
+                self._on_headers(flags, stream_id, data, start, end)  # compiled, the table is the slower way
+            else:
+                self._table[min(frame_type, 10)](flags, stream_id, data, start, end)
             position = self._next_frame_start
             if self.queued_bytes > queued_bytes_max:
                 self.has_more = not self.closed
@@ -546,26 +549,26 @@ class Engine(Sender):
             or len(self._streams) >= self._streams_max
         ):
             return False
-        unpack = frames.FRAME_HEADER.unpack_from
-        high, length, frame_type, flags, body_stream_id = unpack(data, position)
+        length_and_type = read_u32(data, position)
         window = self._peer_window_initial
-        if frame_type == WINDOW_UPDATE and length == 4 and size - position >= 13 + 9:
+        if length_and_type == 4 << 8 | WINDOW_UPDATE and size - position >= 13 + 9:
             # Clients based on gRPC's C core enlarge the stream's window before they send the body.
-            increment = int.from_bytes(data[position + 9 : position + 13], "big")
+            increment = read_u32(data, position + 9)
             window += increment
-            if high or body_stream_id != stream_id or not 0 < increment <= WINDOW_MAX or window > WINDOW_MAX:
+            if read_u32(data, position + 5) != stream_id or not increment or window > WINDOW_MAX:
                 return False
             position += 13
-            high, length, frame_type, flags, body_stream_id = unpack(data, position)
+            length_and_type = read_u32(data, position)
+        length = length_and_type >> 8
         body_start = position + 9
         body_end = body_start + length
         limits = self._limits
         if (
-            frame_type != DATA
-            or flags != frames.FLAG_END_STREAM
-            or body_stream_id != stream_id
+            length_and_type & 0xFF != DATA
+            or data[position + 4] != frames.FLAG_END_STREAM
+            or read_u32(data, position + 5) != stream_id
             or body_end > size
-            or high
+            or length >> 16
             or length > limits.frame_bytes_max
             or self._received_bytes + length > limits.connection_window_bytes
         ):

@@ -93,6 +93,7 @@ class RequestHeaders:
     __slots__ = (
         "_fields",
         "_position",
+        "_pseudo",
         "authority",
         "base",
         "content_length",
@@ -103,9 +104,8 @@ class RequestHeaders:
         "scheme",
     )
 
-    def __init__(
-        self, pseudo: Sequence[str], fields: tuple[tuple[str, str], ...], length: int | None
-    ) -> None:
+    def __init__(self, pseudo: list[str], fields: tuple[tuple[str, str], ...], length: int | None) -> None:
+        self._pseudo = pseudo
         self.method = pseudo[METHOD]
         self.scheme = pseudo[SCHEME]
         self.authority = pseudo[AUTHORITY]
@@ -119,10 +119,9 @@ class RequestHeaders:
 
     def with_field(self, position: int, field: Field) -> "RequestHeaders":
         """Return these headers with one more regular field at `position` of `fields`."""
-        pseudo = ("", self.method, self.scheme, self.authority, self.path)
-        headers = RequestHeaders(pseudo, self._fields, self.content_length)
+        headers = RequestHeaders(self._pseudo, self._fields, self.content_length)
         headers.base = self
-        headers.extra_field = field[:2]
+        headers.extra_field = (field[0], field[1])
         headers._position = position
         return headers
 

@@ -9,9 +9,8 @@ The encoder adds a field to the dynamic table unless it is secret or large. Head
 stream are encoded once, by `encode_static`, which uses no dynamic table.
 """
 
-import re
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 from typing import Any, Final
 
@@ -95,12 +94,8 @@ _INTEGER_BYTES_MAX: Final = 5
 """Continuation bytes of one integer: 35 bits, more than any valid length or size."""
 LITERAL_OCTETS_MAX: Final = 32
 """Longest name and longest encoded value of a literal that `Decoder.split_literal` accepts."""
-_ONE_OCTET_INDEXES: Final = bytes(octet & 0x7F if 0x80 < octet < 0xFF else 0 for octet in range(256))
-"""The index that a single octet stands for (section 6.1); 0 for octets that are not a whole index."""
 _EVICTED_MAX: Final = 1 + (2 * LITERAL_OCTETS_MAX * 8 // 5) // FIELD_OVERHEAD_BYTES
 """Most fields that a literal with name and value of up to `LITERAL_OCTETS_MAX` octets can evict."""
-_LITERAL: Final = re.compile(rb"[\x41-\x7E].", re.DOTALL)
-"""Start of a literal that enters the table and whose name is an index of one octet."""
 
 _SIZE_UPDATES_MAX: Final = 8
 """Table size updates at the start of one block; an encoder needs two (section 4.2)."""
@@ -142,21 +137,6 @@ def _decode_string(block: bytes, position: int) -> tuple[str, int]:
         raise _fault("string longer than its block")
     data = block[position:end]
     return huffman.decode(data) if octet & 0x80 else data.decode("latin-1"), end
-
-
-def _decode_indexes(octets: bytes) -> list[int]:
-    """Decode indexes of one or two octets each. Stop with a 0 at anything else."""
-    indexes = []
-    rest = iter(octets)
-    for octet in rest:
-        index = _ONE_OCTET_INDEXES[octet]
-        if octet == 0xFF:
-            more = next(rest, 0x80)
-            index = 0x7F + more if more < 0x80 else 0
-        indexes.append(index)
-        if not index:
-            break
-    return indexes
 
 
 @lru_cache(4096)
@@ -242,55 +222,46 @@ class Decoder:
                     raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "header block is a bomb")
         return fields if self._is_acceptable(fields, size) else None
 
-    def split_literal(self, block: bytes) -> tuple[tuple[Field, ...], str, bytes] | None:
+    def split_literal(self, block: bytes) -> tuple[list[Any], int, str, bytes] | None:
         """Split a block into the fields of its indexes and its only literal. The table is not changed.
 
-        Returns the fields, and the name and the encoded value of the literal. Returns None if the block has
-        another form: the literal must be short, enter the table, and have an index as its name.
+        Returns the fields, and the position (-1: no literal), name and encoded value of the literal. Returns
+        None if the block has another form: a literal must be short, enter the table, and have an index of one
+        octet as its name. Other indexes may have two octets.
         """
-        found = _LITERAL.search(block)
-        if found is None or self._must_shrink:
+        if self._must_shrink:
             return None
-        start = found.start()
-        length = block[start + 1] & 0x7F
-        end = start + 2 + length
-        if length > LITERAL_OCTETS_MAX or end > len(block) or block[start - 1] == 0xFF:
-            return None
-        name = self._table[block[start] & 0x3F][0] if block[start] & 0x3F < len(self._table) else ""
-        fields = self._resolve(block[:start])
-        if fields is None or not 0 < len(name) <= LITERAL_OCTETS_MAX:
-            return None
-        if end < len(block):
-            # The encoder chose these indexes after it had inserted the literal.
-            rest = self._resolve(block[end:], 1)
-            if rest is None:
+        table: list[Any] = self._table  # see `_decode`
+        fields: list[Any] = []
+        literal_position, name, text = -1, "", b""
+        position, size = 0, len(block)
+        while position < size:
+            octet = block[position]
+            position += 1
+            following = block[position] if position < size else 0xFF
+            if octet > 0x80:
+                index = octet & 0x7F
+                if index == 0x7F:
+                    index += following if following < 0x80 else len(table)
+                    position += 1
+                if literal_position >= 0 and index >= _FIRST_DYNAMIC:
+                    # The encoder's table has the literal now, which may have evicted the oldest fields.
+                    if index == _FIRST_DYNAMIC or index > len(table) - _EVICTED_MAX:
+                        return None
+                    index -= 1
+                if index >= len(table):
+                    return None
+                fields.append(table[index])
+                continue
+            length, index = following & 0x7F, octet - 0x40
+            if literal_position >= 0 or not 0 < index < min(0x3F, len(table)) or position + length >= size:
                 return None
-            fields += rest
-        return fields, name, block[start + 1 : end]
-
-    def indexed_fields(self, block: bytes) -> tuple[Field, ...] | None:
-        """Return the fields of a block that consists of indexes only, or None. The table is not changed."""
-        return None if self._must_shrink else self._resolve(block)
-
-    def _resolve(self, octets: bytes, inserted: int = 0) -> tuple[Field, ...] | None:
-        """Look up the fields of encoded indexes. Return None if one of them is not in the table.
-
-        `inserted` is 1 if the encoder had one more short field in its table than this decoder has now.
-        """
-        # Octets that are not a whole index become index 0, whose field is in no request.
-        indexes: Sequence[int] = octets.translate(_ONE_OCTET_INDEXES)
-        if 0 in indexes:
-            indexes = _decode_indexes(octets)
-        table = self._table
-        if inserted:
-            # The inserted field itself is not in our table yet, and it may have evicted the oldest fields.
-            if _FIRST_DYNAMIC in indexes or max(indexes) > len(table) - _EVICTED_MAX:
+            name = self._table[index][0]
+            if length > LITERAL_OCTETS_MAX or not 0 < len(name) <= LITERAL_OCTETS_MAX:
                 return None
-            indexes = [index - (index > _FIRST_DYNAMIC) for index in indexes]
-        try:
-            return tuple(map(table.__getitem__, indexes))
-        except IndexError:
-            return None
+            literal_position, text = len(fields), block[position : position + 1 + length]
+            position += 1 + length
+        return fields, literal_position, name, text
 
     def insert_literal(self, name: str, text: bytes) -> Field | None:
         """Insert a literal from `split_literal` into the table and return its field.

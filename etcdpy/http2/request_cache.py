@@ -14,7 +14,7 @@ Every cached request has been validated by `build_request`. A template stays val
 because the literal must be a regular field and no other field may have its name.
 """
 
-from typing import Final
+from typing import Any, Final
 
 from etcdpy.http2.headers import FIELD_OVERHEAD_BYTES, REGULAR, Field, RequestHeaders, build_request
 from etcdpy.http2.hpack import LITERAL_OCTETS_MAX, Decoder
@@ -28,17 +28,23 @@ LITERAL_SIZE_MAX: Final = LITERAL_OCTETS_MAX * 8 // 5 + FIELD_OVERHEAD_BYTES
 
 
 class Template:
-    """The headers that similar requests share, and name and position of the one field that differs.
+    """The headers that similar requests share, and the one field that differs.
 
-    The position counts regular fields only.
+    Attributes:
+        fields: the shared fields.
+        name: the name of the field that differs.
+        index: its position among all fields.
+        position: its position among the regular fields.
     """
 
-    __slots__ = ("headers", "name", "position")
+    __slots__ = ("fields", "headers", "index", "name", "position")
 
-    def __init__(self, headers: RequestHeaders, name: str, position: int) -> None:
-        self.headers = headers
+    def __init__(self, fields: list[Any], name: str, index: int) -> None:
+        self.fields = fields
+        self.headers = build_request(fields)
         self.name = name
-        self.position = position
+        self.index = index
+        self.position = sum(not field[0].startswith(":") for field in fields[:index])
 
 
 class RequestCache:
@@ -51,8 +57,8 @@ class RequestCache:
         self.exact: dict[bytes, RequestHeaders] = {}
         """Requests by their header block. The engine looks here before it calls `find_similar`."""
         self._templates: dict[tuple[Field, ...], Template] = {}
-        self._literal_position = 0
-        """Position of the literal in the last field list that had one."""
+        self._latest: Template | None = None
+        """The template of the last similar request. Comparing with it is faster than a look-up."""
         # Equal bytes have another meaning after each change of the table.
         decoder.on_table_change = self.exact.clear
 
@@ -65,26 +71,37 @@ class RequestCache:
             return None
         split = self._decoder.split_literal(block)
         if split is None:
-            return self._find_indexed(block)
-        fields, name, text = split
-        template = self._templates.get(fields)
-        if template is None or template.name != name:
+            return None
+        fields, index, name, text = split
+        if index < 0:
+            return self._find_indexed(fields)
+        template = self._find_template(fields, name, index)
+        if template is None:
             return None
         field = self._decoder.insert_literal(name, text)
         return None if field is None else template.headers.with_field(template.position, field)
 
-    def _find_indexed(self, block: bytes) -> RequestHeaders | None:
+    def _find_indexed(self, fields: list[Any]) -> RequestHeaders | None:
         """Find the request if the literal's value is in the table already, so that it is an index too."""
-        fields, position = self._decoder.indexed_fields(block), self._literal_position
-        if fields is None or position >= len(fields):
+        if self._latest is None or self._latest.index >= len(fields):
             return None
-        field = fields[position]
-        template = self._templates.get(fields[:position] + fields[position + 1 :])
-        if template is None or template.name != field[0] or field[2] != REGULAR:
-            return None
-        if field[3] > len(template.name) + LITERAL_SIZE_MAX:
+        index = self._latest.index
+        field: Field = fields.pop(index)
+        template = self._find_template(fields, field[0], index)
+        if template is None or field[2] != REGULAR or field[3] > len(template.name) + LITERAL_SIZE_MAX:
             return None
         return template.headers.with_field(template.position, field)
+
+    def _find_template(self, fields: list[Any], name: str, index: int) -> Template | None:
+        template = self._latest
+        if template is None or template.fields != fields:
+            template = self._templates.get(tuple(fields))
+        if template is None or template.name != name or template.index != index:
+            return None
+        # The table's own objects, because the same object is found equal without a look at its text.
+        template.fields = fields
+        self._latest = template
+        return template
 
     def add(self, block: bytes, fields: list[Field], headers: RequestHeaders) -> None:
         """Remember the block that `Decoder.decode` has just decoded."""
@@ -105,8 +122,6 @@ class RequestCache:
             return
         if sum(field[3] for field in others) + len(name) + LITERAL_SIZE_MAX > self._list_bytes_max:
             return
-        self._literal_position = position
         if len(self._templates) >= TEMPLATES_MAX:
             self._templates.clear()
-        regular_before = sum(not field[0].startswith(":") for field in fields[:position])
-        self._templates[others] = Template(build_request(others), name, regular_before)
+        self._templates[others] = self._latest = Template(list(others), name, position)

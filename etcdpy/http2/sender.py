@@ -167,13 +167,13 @@ class Sender(ABC):
     # Responses. Each method returns False if the stream is gone; `on_reset` has been called for it.
 
     def send_response(
-        self, stream_id: int, headers: PreparedHeaders, parts: Sequence[bytes], trailers: PreparedHeaders
+        self, stream_id: int, headers: PreparedHeaders, data: bytes, trailers: PreparedHeaders
     ) -> bool:
-        """Send a whole response: headers, one message in parts, trailers. The fast path of unary calls."""
+        """Send a whole response: headers, body, trailers. The fast path of unary calls."""
         stream = self._streams.get(stream_id)
         if stream is None:
             return False
-        length = len(parts[0]) if len(parts) == 1 else sum(map(len, parts))
+        length = len(data)
         if (
             length > self._write_budget
             or length > self._send_window
@@ -182,21 +182,14 @@ class Sender(ABC):
             or stream.queue is not None
         ):
             self.send_headers(stream_id, headers)
-            self.send_data(stream_id, parts)
+            self.send_data(stream_id, data)
             return self.send_headers(stream_id, trailers, end_stream=True)
         self._write_budget -= length
         self._send_window -= length
         name = stream_id.to_bytes(4, "big")
-        self._output += (
-            headers.prefix,
-            name,
-            headers.block,
-            FRAME_HEADER.pack(length >> 16, length & 0xFFFF, DATA, 0, stream_id),
-            *parts,
-            trailers.end_prefix,
-            name,
-            trailers.block,
-        )
+        data_prefix = (length << 16).to_bytes(5, "big")  # the type DATA and the flags are 0
+        self._output.append(b"%b%b%b%b%b" % (headers.prefix, name, headers.block, data_prefix, name))
+        self._output.append(b"%b%b%b%b" % (data, trailers.end_prefix, name, trailers.block))
         self._has_sent_since_ping = True
         del self._streams[stream_id]
         if not stream.state:  # OPEN
@@ -228,8 +221,7 @@ class Sender(ABC):
         if stream is None:
             return False
         assert not stream.is_response_complete, f"stream {stream_id} was ended before"
-        parts: Sequence[bytes] = (data,) if isinstance(data, bytes) else data
-        length = sum(map(len, parts))
+        length = len(data) if isinstance(data, bytes) else sum(map(len, data))
         if stream.queued_bytes or (
             length  # an empty frame with END_STREAM needs no window
             and (
@@ -239,7 +231,7 @@ class Sender(ABC):
                 or length > self._peer_frame_bytes_max
             )
         ):
-            self._enqueue(stream_id, stream, parts, length, end_stream)
+            self._enqueue(stream_id, stream, (data,) if isinstance(data, bytes) else data, length, end_stream)
             return True
         if length or end_stream:
             self._write_budget -= length
@@ -247,8 +239,11 @@ class Sender(ABC):
             self._send_window -= length
             stream.send_window -= length
             flags = FLAG_END_STREAM if end_stream else 0
-            self._output.append(FRAME_HEADER.pack(length >> 16, length & 0xFFFF, DATA, flags, stream_id))
-            self._output += parts
+            self._output.append((length << 16 | flags).to_bytes(5, "big") + stream_id.to_bytes(4, "big"))
+            if isinstance(data, bytes):
+                self._output.append(data)
+            else:
+                self._output += data
             self._has_sent_since_ping = True
             if end_stream:
                 self._end_stream(stream_id, stream)

@@ -1,7 +1,5 @@
 """Histograms of durations and sizes."""
 
-from bisect import bisect_left
-
 
 def doubling(first: float, count: int) -> tuple[float, ...]:
     """Return upper bounds of buckets, each twice the previous one."""
@@ -26,17 +24,16 @@ class Histogram:
 
     def observe(self, value: float, times: int = 1) -> None:
         """Count `value`, `times` times."""
-        self.counts[bisect_left(self.bounds, value)] += times
+        bounds = self.bounds
+        low, high = 0, len(bounds)
+        while low < high:  # compiled, a third of the instructions of `bisect_left`
+            middle = (low + high) >> 1
+            if bounds[middle] < value:
+                low = middle + 1
+            else:
+                high = middle
+        self.counts[low] += times
         self.sum += value * times
-
-    def observe_since(self, starts: list[float], now: float) -> None:
-        """Count the time that has passed since each start."""
-        counts, bounds, total = self.counts, self.bounds, 0.0
-        for start in starts:
-            seconds = now - start
-            counts[bisect_left(bounds, seconds)] += 1
-            total += seconds
-        self.sum += total
 
     @property
     def count(self) -> int:

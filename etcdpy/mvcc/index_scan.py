@@ -130,7 +130,7 @@ class IndexScan:
 
 
 def _without_tombstones(keys: list[bytes], entries: list[bytes]) -> tuple[list[bytes], list[bytes]]:
-    if not entries or min(map(len, entries)) != TOMBSTONE_BYTES:
+    live = [entry for entry in entries if len(entry) != TOMBSTONE_BYTES]
+    if len(live) == len(entries):
         return keys, entries
-    live_keys = [key for place, key in enumerate(keys) if len(entries[place]) != TOMBSTONE_BYTES]
-    return live_keys, [entry for entry in entries if len(entry) != TOMBSTONE_BYTES]
+    return [key for place, key in enumerate(keys) if len(entries[place]) != TOMBSTONE_BYTES], live

@@ -26,6 +26,7 @@ from typing import Final, Protocol
 
 from etcdpy.backend import Backend, Bucket
 from etcdpy.mvcc.records import REVISION_BYTES, encode_key_value, encode_main, main_of
+from etcdpy.wire.integers import read_u64
 
 # The length of an entry tells its kind. Entries of live keys whose depth is not their version have the depth
 # in DEPTH_BYTES more.
@@ -101,7 +102,7 @@ def encode_entry(revision: bytes, create_revision: int, version: int, lease: int
 
 def decode_live_entry(entry: bytes) -> tuple[int, int, int, int]:
     """Return create_revision, version, lease and depth of a live key."""
-    create_revision, version = _LIVE.unpack_from(entry, REVISION_BYTES)
+    create_revision, version = read_u64(entry, REVISION_BYTES), read_u64(entry, REVISION_BYTES + 8)
     if len(entry) == LIVE_BYTES:
         return create_revision, version, 0, version
     lease = _LEASE.unpack_from(entry, LIVE_BYTES)[0] if len(entry) >= LEASED_BYTES else 0

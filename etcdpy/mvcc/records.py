@@ -10,6 +10,7 @@ from enum import IntEnum
 from struct import Struct
 from typing import Final, NamedTuple
 
+from etcdpy.wire.integers import read_u64
 from etcdpy.wire.protobuf import decode_varint, encode_varint
 
 REVISION_BYTES: Final = 17
@@ -18,7 +19,7 @@ TOMBSTONE_MARK: Final = b"t"
 
 _REVISION: Final = Struct(">QBQ")
 _MAIN: Final = Struct(">Q")
-_SEPARATOR: Final = 0x5F  # "_"
+_FIRST_SUB: Final = b"_" + bytes(8)
 _KEY_TAG: Final = 0x0A
 _VERSION_TAG: Final = 0x20
 _FIRST_VERSION: Final = b"\x20\x01"
@@ -84,7 +85,7 @@ class Event:
 
 
 def encode_revision(main: int, sub: int = 0) -> bytes:
-    return _REVISION.pack(main, _SEPARATOR, sub)
+    return main.to_bytes(8, "big") + (b"_" + sub.to_bytes(8, "big") if sub else _FIRST_SUB)
 
 
 def decode_revision(data: bytes) -> Revision:
@@ -100,7 +101,7 @@ def encode_main(main: int) -> bytes:
 
 def main_of(data: bytes) -> int:
     """Return the main number of an encoded revision."""
-    return int.from_bytes(data[:8], "big")
+    return read_u64(data, 0)
 
 
 def is_tombstone(record_key: bytes) -> bool:
@@ -117,13 +118,10 @@ def encode_key_value(
     """Encode the KeyValue of a live key, whose revisions and version are never zero."""
     created = encode_varint(create_revision)
     modified = created if mod_revision == create_revision else encode_varint(mod_revision)
-    parts = [b"\n", encode_varint(len(key)), key, b"\x10", created, b"\x18", modified]
-    parts += (b"\x20", encode_varint(version))
-    if value:
-        parts += (b"*", encode_varint(len(value)), value)
-    if lease:
-        parts += (b"0", encode_varint(lease))
-    return b"".join(parts)
+    numbers = b"\x10%b\x18%b\x20%b" % (created, modified, encode_varint(version))
+    value_prefix = b"*" + encode_varint(len(value)) if value else b""
+    lease_field = b"0" + encode_varint(lease) if lease else b""
+    return b"\n%b%b%b%b%b%b" % (encode_varint(len(key)), key, numbers, value_prefix, value, lease_field)
 
 
 def encode_deleted(key: bytes, mod_revision: int = 0) -> bytes:

@@ -1,8 +1,7 @@
 """Reads the stored key-values of index entries. They are passed on without decoding."""
 
-from bisect import bisect_left
-from itertools import accumulate, islice
-from typing import Final, cast
+from itertools import islice
+from typing import Final
 
 from etcdpy.backend import Backend, Bucket
 from etcdpy.mvcc.errors import CorruptStore
@@ -43,16 +42,12 @@ class Values:
         Args:
             kept: whether to cache them.
         """
-        revisions = [entry[:REVISION_BYTES] for entry in entries]
-        found = list(map(self._cache.get, revisions))
-        if None not in found:
-            kvs = cast("list[bytes]", found)
-            if sum(map(len, kvs)) > bytes_max:
-                del kvs[bisect_left(list(accumulate(map(len, kvs))), bytes_max) + 1 :]
-            return kvs
         kvs = []
-        for place, cached in enumerate(found):
-            data = self._load(revisions[place], kept) if cached is None else cached
+        for entry in entries:
+            revision = entry[:REVISION_BYTES]
+            data = self._cache.get(revision)
+            if data is None:
+                data = self._load(revision, kept)
             kvs.append(data)
             bytes_max -= len(data)
             if bytes_max <= 0:

@@ -10,8 +10,7 @@ to raft.
 
 from __future__ import annotations
 
-import struct
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import DecodeError
 
@@ -20,22 +19,24 @@ from etcdpy.proto import raft_pb2
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.raft.messages import Entry, Message, MessageType
+from etcdpy.wire.integers import read_u64
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-_U64 = struct.Struct(">Q")
-
 # etcd's limit for one message.
-MESSAGE_BYTES_MAX = 512 * 1024 * 1024
-ENTRIES_MAX = 1 << 20
+MESSAGE_BYTES_MAX: Final = 512 * 1024 * 1024
+ENTRIES_MAX: Final = 1 << 20
 
 # Releases up to 3.5 write every field, even an empty snapshot, which makes 32 bytes.
-LINK_HEARTBEAT_BYTES_MAX = 64
-_HEARTBEAT_TYPE = bytes([0x08, MessageType.HEARTBEAT])
-_LINK_HEARTBEAT = raft_codec.encode_message(Message(MessageType.HEARTBEAT))
+LINK_HEARTBEAT_BYTES_MAX: Final = 64
+_HEARTBEAT_TYPE: Final = bytes([0x08, MessageType.HEARTBEAT])
+_LINK_HEARTBEAT: Final = raft_codec.encode_message(Message(MessageType.HEARTBEAT))
 
-_APP_HEARTBEAT, _APP_ENTRIES, _APP_FULL = 0, 1, 2
+# The first byte of a frame in a `msgapp` stream.
+_APP_HEARTBEAT: Final = b"\x00"
+_APP_ENTRIES: Final = b"\x01"
+_APP_FULL: Final = b"\x02"
 
 
 def is_link_heartbeat(body: bytes) -> bool:
@@ -52,20 +53,19 @@ def is_link_heartbeat(body: bytes) -> bool:
 class MessageEncoder:
     """Encodes the frames of a `message` stream."""
 
-    heartbeat = _U64.pack(len(_LINK_HEARTBEAT)) + _LINK_HEARTBEAT
+    def __init__(self) -> None:
+        self.heartbeat = _with_length(_LINK_HEARTBEAT)
 
     def encode(self, message: Message) -> bytes:
         """Return the frame of a message."""
-        body = raft_codec.encode_message(message)
-        return _U64.pack(len(body)) + body
+        return _with_length(raft_codec.encode_message(message))
 
 
 class AppEncoder:
     """Encodes the frames of a `msgapp` stream."""
 
-    heartbeat = bytes([_APP_HEARTBEAT])
-
     def __init__(self) -> None:
+        self.heartbeat = _APP_HEARTBEAT
         self._term = 0
         self._index = 0
 
@@ -75,23 +75,77 @@ class AppEncoder:
         continues = message.index == self._index and message.log_term == self._term == message.term
         if continues:
             self._index += len(entries)
-            parts = [bytes([_APP_ENTRIES]), _U64.pack(len(entries))]
+            parts = [_APP_ENTRIES, len(entries).to_bytes(8, "big")]
             for entry in entries:
                 body = raft_codec.encode_entry(entry)
-                parts += (_U64.pack(len(body)), body)
-            parts.append(_U64.pack(message.commit))
+                parts.append(len(body).to_bytes(8, "big"))
+                parts.append(body)
+            parts.append(message.commit.to_bytes(8, "big"))
             return b"".join(parts)
         self._term = message.term
         self._index = entries[-1].index if entries else message.index
-        body = raft_codec.encode_message(message)
-        return b"".join((bytes([_APP_FULL]), _U64.pack(len(body)), body))
+        return _APP_FULL + _with_length(raft_codec.encode_message(message))
+
+
+def _with_length(body: bytes) -> bytes:
+    return len(body).to_bytes(8, "big") + body
+
+
+class _Input:
+    """The bytes of a stream that are not decoded yet. Chunks are joined once, when enough have arrived."""
+
+    def __init__(self) -> None:
+        self._data = b""
+        self._position = 0
+        self._chunks: list[bytes] = []
+        self._chunk_bytes = 0
+
+    def add(self, data: bytes) -> None:
+        self._chunks.append(data)
+        self._chunk_bytes += len(data)
+
+    def has(self, size: int) -> bool:
+        """Return whether so many bytes can be taken."""
+        left = len(self._data) - self._position
+        if left >= size:
+            return True
+        if not left:
+            self._data, self._position = b"", 0  # it may be large
+        if left + self._chunk_bytes < size:
+            return False
+        if left:
+            self._chunks.insert(0, self._data[self._position :])
+        self._data, self._position = b"".join(self._chunks), 0
+        self._chunks, self._chunk_bytes = [], 0
+        return True
+
+    def take(self, size: int) -> bytes:
+        """Take bytes for which `has` was true."""
+        self._position += size
+        return self._data[self._position - size : self._position]
+
+    def take_number(self) -> int | None:
+        """Take a uint64, or return None while it is incomplete."""
+        return read_u64(self.take(8), 0) if self.has(8) else None
+
+    def take_field(self) -> bytes | None:
+        """Take a length and so many bytes, or return None while they are incomplete."""
+        if not self.has(8):
+            return None
+        length = read_u64(self._data, self._position)
+        if length > MESSAGE_BYTES_MAX:
+            raise MalformedStream(f"a message of {length} bytes")
+        if not self.has(8 + length):
+            return None
+        self._position += 8
+        return self.take(length)
 
 
 class MessageDecoder:
     """Decodes a `message` stream from chunks of any size."""
 
     def __init__(self) -> None:
-        self._buffer = bytearray()
+        self._input = _Input()
 
     def feed(self, data: bytes) -> Iterator[Message]:
         """Yield the messages that `data` completes, without link heartbeats.
@@ -99,18 +153,10 @@ class MessageDecoder:
         Raises:
             MalformedStream: the data is invalid.
         """
-        buffer = self._buffer
-        buffer += data
-        position = 0
-        while len(buffer) - position >= 8:
-            end = position + 8 + _length(buffer, position)
-            if end > len(buffer):
-                break
-            body = bytes(buffer[position + 8 : end])
-            position = end
+        self._input.add(data)
+        while (body := self._input.take_field()) is not None:
             if not is_link_heartbeat(body):
                 yield _decode_message(body)
-        del buffer[:position]
 
 
 class AppDecoder:
@@ -119,9 +165,13 @@ class AppDecoder:
     def __init__(self, local_id: int, remote_id: int) -> None:
         self._local_id = local_id
         self._remote_id = remote_id
-        self._buffer = bytearray()
+        self._input = _Input()
         self._term = 0
         self._index = 0
+        # The frame that is being read: its first byte, the number of its entries, and those so far.
+        self._kind = b""
+        self._count: int | None = None
+        self._entries: list[Entry] = []
 
     def feed(self, data: bytes) -> Iterator[Message]:
         """Yield the messages that `data` completes, without link heartbeats.
@@ -129,55 +179,50 @@ class AppDecoder:
         Raises:
             MalformedStream: the data is invalid.
         """
-        self._buffer += data
-        position = 0
-        while (frame := self._frame_at(position)) is not None:
-            position, message = frame
-            if message is not None:
-                yield message
-        del self._buffer[:position]
+        self._input.add(data)
+        while self._kind or self._input.has(1):
+            self._kind = self._kind or self._input.take(1)
+            if self._kind == _APP_HEARTBEAT:
+                self._kind = b""
+                continue
+            if self._kind == _APP_ENTRIES:
+                message = self._take_entries()
+            elif self._kind == _APP_FULL:
+                message = self._take_full()
+            else:
+                raise MalformedStream(f"frame kind {self._kind[0]} in a msgapp stream")
+            if message is None:
+                return
+            self._kind = b""
+            yield message
 
-    def _frame_at(self, position: int) -> tuple[int, Message | None] | None:
-        """Return the end and the message of the frame at `position`, None while it is incomplete."""
-        buffer = self._buffer
-        if position >= len(buffer):
-            return None
-        kind = buffer[position]
-        if kind == _APP_HEARTBEAT:
-            return position + 1, None
-        if kind == _APP_FULL:
-            return self._full_at(position + 1)
-        if kind == _APP_ENTRIES:
-            return self._entries_at(position + 1)
-        raise MalformedStream(f"frame kind {kind} in a msgapp stream")
-
-    def _full_at(self, position: int) -> tuple[int, Message] | None:
-        body = _field_at(self._buffer, position)
+    def _take_full(self) -> Message | None:
+        """Return the message of a frame, or None while it is incomplete."""
+        body = self._input.take_field()
         if body is None:
             return None
         message = _decode_message(body)
         self._term = message.term
         self._index = message.entries[-1].index if message.entries else message.index
-        return position + 8 + len(body), message
+        return message
 
-    def _entries_at(self, position: int) -> tuple[int, Message] | None:
-        buffer = self._buffer
-        if len(buffer) - position < 8:
+    def _take_entries(self) -> Message | None:
+        """Return the append for a frame of entries, or None while it is incomplete."""
+        count = self._count = self._input.take_number() if self._count is None else self._count
+        if count is None:
             return None
-        count = _U64.unpack_from(buffer, position)[0]
         if count > ENTRIES_MAX:
             raise MalformedStream(f"{count} entries in one frame")
-        position += 8
-        bodies = []
-        for _ in range(count):
-            body = _field_at(buffer, position)
+        entries = self._entries
+        while len(entries) < count:
+            body = self._input.take_field()
             if body is None:
                 return None
-            bodies.append(body)
-            position += 8 + len(body)
-        if len(buffer) - position < 8:
+            entries.append(_decode_entry(body))
+        commit = self._input.take_number()
+        if commit is None:
             return None
-        commit = _U64.unpack_from(buffer, position)[0]
+        self._count, self._entries = None, []
         message = Message(
             MessageType.APP,
             to=self._local_id,
@@ -185,27 +230,12 @@ class AppDecoder:
             term=self._term,
             log_term=self._term,
             index=self._index,
-            entries=[_decode_entry(body) for body in bodies],
+            entries=entries,
             commit=commit,
         )
         _check(message)
         self._index += count
-        return position + 8, message
-
-
-def _length(buffer: bytearray, position: int) -> int:
-    length: int = _U64.unpack_from(buffer, position)[0]
-    if length > MESSAGE_BYTES_MAX:
-        raise MalformedStream(f"a message of {length} bytes")
-    return length
-
-
-def _field_at(buffer: bytearray, position: int) -> bytes | None:
-    """Return the length-prefixed field at `position`, None while it is incomplete."""
-    if len(buffer) - position < 8:
-        return None
-    end = position + 8 + _length(buffer, position)
-    return bytes(buffer[position + 8 : end]) if end <= len(buffer) else None
+        return message
 
 
 def _decode_message(body: bytes) -> Message:

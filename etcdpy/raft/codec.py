@@ -4,8 +4,9 @@ Encoding is written by hand, because the bytes must be those that etcd writes: a
 even if it is zero. Protobuf does that only field by field, and four times slower. An entry is encoded once,
 and the WAL and all peers use the same bytes.
 
-Decoding is left to protobuf. `check_message` then checks what protobuf cannot know, for example that the
-entries of an append are consecutive. Violations raise `MalformedMessage`, so the core may use assertions.
+Usual entries and messages are decoded by `fast_decoding`, the others by protobuf. `check_message` then checks
+what a decoder cannot know, for example that the entries of an append are consecutive. Violations raise
+`MalformedMessage`, so the core may use assertions.
 """
 
 from collections.abc import Callable, Iterable
@@ -20,6 +21,7 @@ from etcdpy.proto import raft_pb2
 from etcdpy.wire.protobuf import encode_field, encode_varint
 
 from .errors import MalformedMessage
+from .fast_decoding import ENTRY_TYPES, MESSAGE_TYPES, fast_decode_entry, fast_decode_message
 from .messages import (
     FORWARDED_TYPES,
     ConfChange,
@@ -43,6 +45,8 @@ _Parsed = TypeVar("_Parsed")
 
 # Looking up a byte is faster than formatting it.
 _BYTES: Final = tuple(bytes((value,)) for value in range(256))
+# The same few member ids are in all messages, and numbers of 64 bits are slow to encode.
+_encode_id: Final = lru_cache(64)(encode_varint)
 
 
 # ---- encoding
@@ -71,7 +75,7 @@ def encode_entries(entries: Iterable[Entry]) -> int:
         low = _BYTES[index & 127 | 128 if high else index]
         data = entry.data
         if data:
-            entry.encoded = b"".join((head, low, tail, b'"', encode_varint(len(data)), data))
+            entry.encoded = b'%b%b%b"%b%b' % (head, low, tail, encode_varint(len(data)), data)
         else:
             entry.encoded = head + low + tail
         size += len(entry.encoded)
@@ -89,8 +93,8 @@ def encode_message(message: Message) -> bytes:
         b"\x08%b\x10%b\x18%b\x20%b\x28%b\x30%b"
         % (
             encode_varint(message.type),
-            encode_varint(message.to),
-            encode_varint(message.from_),
+            _encode_id(message.to),
+            _encode_id(message.from_),
             encode_varint(message.term),
             encode_varint(message.log_term),
             encode_varint(message.index),
@@ -98,11 +102,11 @@ def encode_message(message: Message) -> bytes:
     ]
     for entry in message.entries:
         encoded = entry.encoded or encode_entry(entry)
-        parts += (b"\x3a", encode_varint(len(encoded)), encoded)
+        parts.append(encode_field(b"\x3a", encoded))
     parts.append(b"\x40%b" % encode_varint(message.commit))
     if message.snapshot is not None:
         parts.append(encode_field(b"\x4a", encode_snapshot(message.snapshot)))
-    parts.append(b"\x50%c\x58%b" % (message.reject, encode_varint(message.reject_hint)))
+    parts.append(b"\x50%b\x58%b" % (_BYTES[message.reject], encode_varint(message.reject_hint)))
     if message.context:
         parts.append(encode_field(b"\x62", message.context))
     parts.append(b"\x68%b" % encode_varint(message.vote))
@@ -160,7 +164,7 @@ def encode_conf_change(change: ConfChange | ConfChangeV2) -> bytes:
 
 
 def decode_entry(data: bytes) -> Entry:
-    return _entry(_parse(raft_pb2.Entry.FromString, data))
+    return fast_decode_entry(data, 0, len(data)) or _entry(_parse(raft_pb2.Entry.FromString, data))
 
 
 def decode_entries(encoded: Iterable[bytes]) -> list[Entry]:
@@ -174,7 +178,7 @@ def decode_entries(encoded: Iterable[bytes]) -> list[Entry]:
 
 
 def decode_message(data: bytes) -> Message:
-    message = _message(_parse(raft_pb2.Message.FromString, data))
+    message = fast_decode_message(data) or _message(_parse(raft_pb2.Message.FromString, data))
     check_message(message)
     return message
 
@@ -253,20 +257,15 @@ def _refuse_unknown(parsed: PbMessage, number: int) -> None:
         raise MalformedMessage(f"unknown type of {parsed.DESCRIPTOR.name}")
 
 
-_MESSAGE_TYPES: Final = tuple(MessageType)
-_ENTRY_TYPES: Final = tuple(EntryType)
-assert all(position == kind for position, kind in enumerate(_MESSAGE_TYPES)), _MESSAGE_TYPES
-
-
 def _entry(parsed: raft_pb2.Entry) -> Entry:
     if not parsed.HasField("Type"):  # a normal entry of etcd 3.7, or one of an unknown type
         _refuse_unknown(parsed, 1)
-    return Entry(parsed.Term, parsed.Index, _ENTRY_TYPES[parsed.Type], parsed.Data)
+    return Entry(parsed.Term, parsed.Index, ENTRY_TYPES[parsed.Type], parsed.Data)
 
 
 def _message(parsed: raft_pb2.Message) -> Message:
     return Message(
-        type=_MESSAGE_TYPES[parsed.type],
+        type=MESSAGE_TYPES[parsed.type],
         to=parsed.to,
         from_=getattr(parsed, "from"),
         term=parsed.term,

@@ -8,7 +8,6 @@
 While a snapshot from the leader waits to be saved, `applied` and `applying` are below `compacted_index`.
 """
 
-from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from itertools import accumulate, takewhile
 from operator import attrgetter
@@ -19,7 +18,6 @@ from .errors import LogDiverged
 from .messages import Entry, Snapshot
 
 _ENCODED: Final = attrgetter("encoded")
-_TYPE: Final = attrgetter("type")  # NORMAL is 0, so any other type is true
 
 
 class Log:
@@ -77,11 +75,14 @@ class Log:
     def entries_from(self, low: int, high: int, bytes_max: int) -> list[Entry]:
         """Return entries low..high, up to `bytes_max` encoded bytes but at least one entry."""
         assert self.compacted_index < low, (self.compacted_index, low)
-        entries = self._entries[low - self.compacted_index - 1 : max(high - self.compacted_index, 0)]
-        sizes = list(map(len, map(_ENCODED, entries)))
-        if sum(sizes) <= bytes_max:
-            return entries
-        return entries[: max(bisect_right(list(accumulate(sizes)), bytes_max), 1)]
+        entries, start = self._entries, low - self.compacted_index - 1
+        end, end_max = start, min(high - self.compacted_index, len(entries))
+        while end < end_max:
+            bytes_max -= len(entries[end].encoded)
+            if bytes_max < 0 and end > start:
+                break
+            end += 1
+        return entries[start:end]
 
     def entries(self, low: int, high: int) -> list[Entry]:
         """Return entries low..high."""
@@ -101,7 +102,10 @@ class Log:
     def has_conf_change(self, low: int, high: int) -> bool:
         """Whether entries low..high contain a configuration change. Compacted entries are ignored."""
         start = max(low - self.compacted_index - 1, 0)
-        return any(map(_TYPE, self._entries[start : max(high - self.compacted_index, 0)]))
+        for entry in self._entries[start : max(high - self.compacted_index, 0)]:  # noqa: SIM110
+            if entry.type:  # NORMAL is 0
+                return True
+        return False
 
     def find_term_at_most(self, index: int, term: int) -> tuple[int, int]:
         """Return the last index at or below `index` whose term is at most `term`, with its term (0: unknown).

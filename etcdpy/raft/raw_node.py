@@ -28,7 +28,6 @@ from .messages import (
     HardState,
     Message,
     MessageType,
-    ReadState,
     Ready,
     Role,
     Snapshot,
@@ -167,10 +166,12 @@ class RawNode:
         """
         self._core.step(Message(MessageType.READ_INDEX, entries=[Entry(0, 0, EntryType.NORMAL, context)]))
 
-    def take_read_states(self) -> list[ReadState]:
-        """Return the confirmed reads without waiting for the next `Ready`. They do not depend on a save."""
-        states, self._core.read_states = self._core.read_states, []
-        return states
+    def read_index_alone(self) -> int:
+        """Fast path of `read_index` for a leader that is the only voter: return the index, or 0 for none."""
+        core, log = self._core, self._core.log
+        if core.role is not Role.LEADER or not core.tracker.is_only_voter(core.id):
+            return 0
+        return log.committed if log.term_at(log.committed) == core.term else 0
 
     def transfer_leader(self, id_: int) -> None:
         """Try to make another voter the leader."""

@@ -5,7 +5,7 @@ both (thesis 4.3). An empty set agrees to everything, so the second set does no 
 """
 
 from collections import deque
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from enum import IntEnum
 from typing import Final
 
@@ -140,7 +140,7 @@ class ProgressTracker:
         assert self.is_joint or not self.auto_leave, self.conf_state()
 
 
-def majority_index(matches: Sequence[int]) -> int:
+def majority_index(matches: list[int]) -> int:
     """Return the highest index that a majority has reached. `matches` has one index for each voter."""
     if not matches:
         return UNBOUNDED

@@ -185,7 +185,8 @@ class CommittedEntries:
             member.metrics.requests.answered(kind, proposal.started_at)
         if kind == "alarm":
             member.background.space.alarm.applied(request, entry.data)
-        if isinstance(result.error, NoSpace) and not member.state.alarms.is_active(NOSPACE):
+        error = result.error
+        if error is not None and isinstance(error, NoSpace) and not member.state.alarms.is_active(NOSPACE):
             member_log.quota_exceeded(member.log, member.state.quota.limit_bytes)
             member.background.space.alarm.raise_for_quota(
                 lambda: None if proposal is None else proposal.done(result)
@@ -193,7 +194,7 @@ class CommittedEntries:
         elif proposal is None:
             if isinstance(result.response, LargeTxnResponse):  # its proposal has timed out between two steps
                 result.response.close()
-        elif kind == "compaction" and request.physical and result.error is None:
+        elif kind == "compaction" and request.physical and error is None:
             member.background.compactions.when_finished(lambda: proposal.done(result))
         else:
             proposal.done(result)

@@ -16,8 +16,6 @@ from etcdpy.server.errors import TimeoutDueToLeaderFail
 from etcdpy.server.proposals import Result
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from etcdpy.raft.messages import Message
     from etcdpy.server.member import Member
     from etcdpy.server.proposals import PendingProposals
@@ -50,7 +48,7 @@ class LostProposals:
         self._lost: deque[bytes] = deque()
         self._job = member.scheduler.job(_NAME, self._fail_some, self._lost.__len__)
 
-    def handed_over(self, datas: Iterable[bytes]) -> None:
+    def handed_over(self, datas: list[bytes]) -> None:
         """Record that raft has just taken these proposals."""
         node = self._member.node
         term = node.term

@@ -18,7 +18,7 @@ from etcdpy.auth import NO_USER, AuthInfo
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import MessageType, Role
 from etcdpy.server.apply.repeated_logins import repeat_forwarded_login, repeat_login
-from etcdpy.server.apply.requests import encode_request, kind_of
+from etcdpy.server.apply.requests import kind_of, wrap_request
 from etcdpy.server.committed_entries import CommittedEntries
 from etcdpy.server.errors import (
     CallerDeadline,
@@ -66,8 +66,6 @@ UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX: Final = 100_000
 WAITING_BYTES_MAX: Final = 128 << 20
 # A heartbeat is late when this many intervals have passed since the last one.
 LATE_HEARTBEATS: Final = 2
-# Read context of a member that is the only voter; never sent to another member.
-_ALONE: Final = b"alone"
 
 
 @dataclass(frozen=True, slots=True)
@@ -243,7 +241,7 @@ class Member:
         ):
             done(Result(error=TooManyRequests()))
             return
-        encoded = encode_request(kind, data, self.request_ids.next(), info.username, info.revision)
+        encoded = wrap_request(kind, data, self.request_ids.next_encoded(), info.username, info.revision)
         if len(encoded) > self.config.max_request_bytes:
             self.metrics.requests.observe(kind, 0.0)  # etcd counts it as a success
             done(Result(error=RequestTooLarge()))
@@ -325,7 +323,7 @@ class Member:
         if self.is_stopped:
             done(Stopped())
             return
-        if self._is_alone and self._confirm_as_only_voter():
+        if self._is_alone and 0 < self.node.read_index_alone() <= self.applied_index:
             done(None)
             return
         self._reads.add(done)
@@ -338,19 +336,6 @@ class Member:
             return
         self._reads.add_leader_check(done)
         self.on_work()
-
-    def _confirm_as_only_voter(self) -> bool:
-        """Return whether a read is linearizable now. Used only if this member is the only voter."""
-        if self.node.role is not Role.LEADER:
-            return False
-        self.node.read_index(_ALONE)
-        is_confirmed = False
-        for state in self.node.take_read_states():
-            if state.context == _ALONE:
-                is_confirmed = state.index <= self.applied_index
-            else:
-                self._reads.confirm(state.context, state.index)
-        return is_confirmed
 
     def when_caught_up(self, done: ReadDone) -> None:
         """Call `done(None)` when everything that is committed now has been applied, else `done(error)`."""

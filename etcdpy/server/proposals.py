@@ -5,11 +5,13 @@ The constructors are written out because mypyc compiles them, but not those that
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
 from mypy_extensions import mypyc_attr
+
+from etcdpy.wire.protobuf import CONTINUED_PAIRS, encode_varint
 
 
 class Response(Protocol):
@@ -56,10 +58,23 @@ class RequestIds:
     def __init__(self, member_id: int, unix_ms: int) -> None:
         self._prefix = (member_id & 0xFFFF) << 48
         self._suffix = (unix_ms & 0xFF_FFFF_FFFF) << 8
+        # The suffix without its lowest 14 bits, and the end of the varint of all ids that have it.
+        self._high_bits = -1
+        self._encoded_high_bits = b""
 
     def next(self) -> int:
         self._suffix = (self._suffix + 1) & 0xFFFF_FFFF_FFFF
         return self._prefix | self._suffix
+
+    def next_encoded(self) -> bytes:
+        """Return `encode_varint(self.next())`, mostly without arithmetic on 64 bits, which is slow."""
+        suffix = self._suffix = (self._suffix + 1) & 0xFFFF_FFFF_FFFF
+        if suffix >> 14 != self._high_bits:
+            if not (self._prefix | suffix) >> 14:
+                return encode_varint(suffix)
+            self._high_bits = suffix >> 14
+            self._encoded_high_bits = encode_varint((self._prefix | suffix) >> 14)
+        return CONTINUED_PAIRS[suffix & 0x3FFF] + self._encoded_high_bits
 
     def next_lease_id(self) -> int:
         """Return the next id with the sign bit cleared: lease ids are int64 and never negative."""
@@ -98,7 +113,7 @@ class PendingProposals:
         return len(self._by_data)
 
     def __contains__(self, data: bytes) -> bool:
-        return data in self._by_data
+        return len(self._by_data) > 0 and data in self._by_data  # a follower often has none: no hash
 
     @property
     def size_bytes(self) -> int:
@@ -115,7 +130,7 @@ class PendingProposals:
         """
         return self._by_data.pop(data, None)
 
-    def set_term(self, datas: Iterable[bytes], term: int) -> None:
+    def set_term(self, datas: list[bytes], term: int) -> None:
         """Record the term in which raft has taken these entries."""
         for data in datas:
             proposal = self._by_data.get(data)

@@ -154,10 +154,10 @@ class Log:
             first, last = entries[0][0], entries[-1][0]
             assert last - first + 1 == len(entries), f"{len(entries)} entries from {first} to {last}"
             assert first <= last_index + 1, f"entries from {first} after {last_index}"
-            crc = encode_records(frames, RecordKind.ENTRY, entries, crc)
+            crc = encode_records(frames, RecordKind.ENTRY, list(entries), crc)
             last_index = last
         if hard_state is not None:
-            crc = encode_records(frames, RecordKind.STATE, ((0, hard_state),), crc)
+            crc = encode_records(frames, RecordKind.STATE, [(0, hard_state)], crc)
         return frames, crc, last_index
 
     @property

@@ -21,7 +21,7 @@ from google_crc32c import extend
 from etcdpy.wire.protobuf import CONTINUED_PAIRS, decode_varint, encode_varint
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator
 
 __all__ = [
     "BadRecord",
@@ -75,14 +75,12 @@ _LONG_CRC: Final = 1 << 28
 # All bytes of a frame but CRC and data: length field and tags before the CRC, tag and length of the data,
 # padding. They depend on kind and size only, which repeat a lot. The limit is for a mix of very many sizes.
 _FrameParts = tuple[bytes, bytes, bytes]
-_cached_parts: dict[int, _FrameParts] = {}
+_cached_parts: Final[dict[int, _FrameParts]] = {}
 _CACHED_PARTS_MAX: Final = 1 << 14
 
 
-def encode_records(
-    frames: list[bytes], kind: RecordKind, records: Sequence[tuple[int, bytes]], crc: int
-) -> int:
-    """Append the frames of records of one kind, in pieces, and return the running CRC after them.
+def encode_records(frames: list[bytes], kind: RecordKind, records: list[tuple[int, bytes]], crc: int) -> int:
+    """Append the frames of records of one kind, and return the running CRC after them.
 
     Equals `encode_record` for each record, but faster. `records` are (index, data); the index is not used.
     """
@@ -98,15 +96,9 @@ def encode_records(
             if len(_cached_parts) >= _CACHED_PARTS_MAX:
                 _cached_parts.clear()
             parts = _cached_parts[key] = _frame_parts(kind, 5, len(data))
-        frames += (
-            parts[0],
-            CONTINUED_PAIRS[crc & 0x3FFF],
-            CONTINUED_PAIRS[crc >> 14 & 0x3FFF],
-            _TOP_BITS[crc >> 28],
-            parts[1],
-            data,
-            parts[2],
-        )
+        low, middle = CONTINUED_PAIRS[crc & 0x3FFF], CONTINUED_PAIRS[crc >> 14 & 0x3FFF]
+        before, after, padding = parts
+        frames.append(b"%b%b%b%b%b%b%b" % (before, low, middle, _TOP_BITS[crc >> 28], after, data, padding))
     return crc
 
 

@@ -84,7 +84,7 @@ class Connection(asyncio.Protocol):
     def on_data(self, stream_id: int, data: bytes, end_stream: bool) -> None:
         self.body_bytes += len(data)
         if end_stream:
-            self.engine.send_response(stream_id, GRPC, [b"\0\0\0\0\0"], GRPC_OK)
+            self.engine.send_response(stream_id, GRPC, b"\0\0\0\0\0", GRPC_OK)
 
     def on_trailers(self, stream_id: int, trailers: tuple[tuple[str, str], ...]) -> None:
         self.on_data(stream_id, b"", True)

@@ -408,7 +408,7 @@ def test_responses_are_queued_while_the_transport_is_paused() -> None:
     client = Client()
     client.engine.pause_writing()
     client.send(request(1, end=True))
-    client.engine.send_response(1, RESPONSE_HEADERS, [b"x" * 100], TRAILERS)
+    client.engine.send_response(1, RESPONSE_HEADERS, b"x" * 100, TRAILERS)
     assert client.read() == []
     assert not client.engine.has_output
     assert client.engine.queued_bytes == 100
@@ -442,12 +442,12 @@ def test_size_of_each_write_is_limited() -> None:
     client.send(window_update(0, MIB))
     for number in range(100):
         client.send(request(2 * number + 1, end=True))
-        client.engine.send_response(2 * number + 1, RESPONSE_HEADERS, [b"x" * 1000], TRAILERS)
+        client.engine.send_response(2 * number + 1, RESPONSE_HEADERS, b"x" * 1000, TRAILERS)
         assert client.engine.queued_bytes == 0
     client.read()
     for number in range(100, 200):
         client.engine.receive_data(request(2 * number + 1, end=True), 0.0)
-        client.engine.send_response(2 * number + 1, RESPONSE_HEADERS, [b"x" * 1000], TRAILERS)
+        client.engine.send_response(2 * number + 1, RESPONSE_HEADERS, b"x" * 1000, TRAILERS)
     assert client.engine.queued_bytes == 50_000
     sizes = []
     while client.engine.has_output:
@@ -469,10 +469,10 @@ def test_large_response_is_not_copied_and_does_not_block_others() -> None:
         for turn in range(10_000):
             data = client.engine.data_to_send()
             if turn == 3:
-                client.engine.send_response(3, RESPONSE_HEADERS, [b"quick"], TRAILERS)
+                client.engine.send_response(3, RESPONSE_HEADERS, b"quick", TRAILERS)
                 data = client.engine.data_to_send()
                 assert b"quick" in data
-                client.engine.send_response(5, RESPONSE_HEADERS, [b"y" * 20_000], TRAILERS)
+                client.engine.send_response(5, RESPONSE_HEADERS, b"y" * 20_000, TRAILERS)
                 data = client.engine.data_to_send()
                 assert data.count(b"y") >= 16_384, (
                     "other streams must wait for one round, not for the whole response"

@@ -60,7 +60,7 @@ class EchoServer:
         self.received[stream_id] = (b"".join(parts), trailers)
         method = self.rng.randrange(3)
         if method == 0:
-            self.engine.send_response(stream_id, RESPONSE_HEADERS, parts, TRAILERS)
+            self.engine.send_response(stream_id, RESPONSE_HEADERS, b"".join(parts), TRAILERS)
         elif method == 1:
             self.engine.send_headers(stream_id, [(":status", "200"), ("x-number", str(stream_id))])
             for part in parts:

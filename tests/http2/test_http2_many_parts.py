@@ -120,7 +120,7 @@ def test_responses_take_turns_and_may_share_their_parts() -> None:
     client.send(*(request(stream_id, end=True) for stream_id in (1, 3, 5)))
     send_response(client, 1, b"one", PARTS)
     send_response(client, 3, b"three", PARTS)
-    client.engine.send_response(5, RESPONSE_HEADERS, [b"quick"], TRAILERS)
+    client.engine.send_response(5, RESPONSE_HEADERS, b"quick", TRAILERS)
     first = client.read()
     assert body_of(first, 5) == b"quick"
     assert abs(len(body_of(first, 1)) - len(body_of(first, 3))) <= 16_384

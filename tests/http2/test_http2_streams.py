@@ -318,7 +318,7 @@ def test_5_4_1_goaway_has_the_last_stream_and_resets_all_streams() -> None:
         ("reset", 7, ErrorCode.PROTOCOL_ERROR),
     ]
     assert not client.engine.send_data(1, b"late")
-    assert not client.engine.send_response(7, RESPONSE_HEADERS, [b""], TRAILERS)
+    assert not client.engine.send_response(7, RESPONSE_HEADERS, b"", TRAILERS)
     assert client.read() == []
 
 
@@ -348,7 +348,7 @@ def test_6_8_graceful_shutdown_serves_requests_sent_before_the_goaway() -> None:
     assert [event[1] for event in client.events] == [1, 3]
     assert not client.engine.drained
     for stream_id in (1, 3):
-        assert client.engine.send_response(stream_id, RESPONSE_HEADERS, [b"x"], TRAILERS)
+        assert client.engine.send_response(stream_id, RESPONSE_HEADERS, b"x", TRAILERS)
     client.engine.pause_writing()
     client.read()
     assert not client.engine.drained, "the responses have not been written yet"
@@ -395,7 +395,7 @@ def test_methods_for_an_ended_stream_return_false() -> None:
     assert not engine.reset_stream(1)
     assert not engine.send_headers(1, RESPONSE_HEADERS)
     assert not engine.send_data(1, b"x")
-    assert not engine.send_response(1, RESPONSE_HEADERS, [b"x"], TRAILERS)
+    assert not engine.send_response(1, RESPONSE_HEADERS, b"x", TRAILERS)
     assert engine.pending_bytes(1) == 0
 
 
@@ -405,7 +405,7 @@ def test_methods_for_an_ended_stream_return_false() -> None:
 def test_8_1_response_before_the_end_of_the_request_resets_the_stream() -> None:
     client = Client()
     client.send(request(1), request(3), request(5))
-    client.engine.send_response(1, RESPONSE_HEADERS, [b"x"], TRAILERS)
+    client.engine.send_response(1, RESPONSE_HEADERS, b"x", TRAILERS)
     client.engine.send_headers(3, RESPONSE_HEADERS, end_stream=True)
     client.engine.send_headers(5, RESPONSE_HEADERS)
     client.engine.send_data(5, b"", end_stream=True)
@@ -421,7 +421,7 @@ def test_8_1_response_before_the_end_of_the_request_resets_the_stream() -> None:
 def test_trailers_are_sent_after_queued_data() -> None:
     client = Client()
     client.send(settings((4, 5)), request(1, end=True))
-    client.engine.send_response(1, RESPONSE_HEADERS, [b"12345", b"6789"], TRAILERS)
+    client.engine.send_response(1, RESPONSE_HEADERS, b"123456789", TRAILERS)
     assert [(one.kind, one.payload) for one in client.read_all()][1:] == [(DATA, b"12345")]
     sent = client.send(window_update(1, 100))
     assert [(one.kind, one.flags & 1) for one in sent] == [(DATA, 0), (HEADERS, 1)]
@@ -434,7 +434,7 @@ def test_second_response_on_a_stream_is_an_assertion_error() -> None:
     client.engine.send_data(1, b"x" * 10)
     client.engine.receive_data(settings((4, 1000)), 0.0)
     with pytest.raises(AssertionError, match="headers after data on stream 1"):
-        client.engine.send_response(1, RESPONSE_HEADERS, [b"y"], TRAILERS)
+        client.engine.send_response(1, RESPONSE_HEADERS, b"y", TRAILERS)
 
 
 def test_reset_drops_queued_data() -> None:
@@ -491,7 +491,7 @@ def test_next_header_block_starts_with_the_table_size_update() -> None:
         assert client.send(settings((1, 0)))[0].kind == SETTINGS
         client.send(request(1, end=True), request(3, end=True))
         client.engine.send_headers(1, fields, end_stream=True)
-        client.engine.send_response(3, RESPONSE_HEADERS, [b"x"], TRAILERS)
+        client.engine.send_response(3, RESPONSE_HEADERS, b"x", TRAILERS)
         first, second = (
             one.payload for one in client.read() if one.stream_id and one.flags == END_HEADERS | END_STREAM
         )

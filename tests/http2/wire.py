@@ -122,7 +122,7 @@ class Client:
 
     def _respond(self, stream_id: int, end_stream: bool) -> None:
         if self.respond and end_stream:
-            self.engine.send_response(stream_id, RESPONSE_HEADERS, [b"yes"], TRAILERS)
+            self.engine.send_response(stream_id, RESPONSE_HEADERS, b"yes", TRAILERS)
 
     # Methods for tests.
 

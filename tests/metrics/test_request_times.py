@@ -34,13 +34,11 @@ def test_proposals_are_counted_at_the_end_of_their_batch() -> None:
     assert times.histograms["put", True].sum == 3.0
 
 
-def test_observe_since_equals_single_observations() -> None:
-    starts = [0.0, 1.0, 2.5, 3.0]
-    one, all_at_once = Histogram((1.0, 2.0)), Histogram((1.0, 2.0))
-    for start in starts:
-        one.observe(3.0 - start)
-    all_at_once.observe_since(starts, 3.0)
-    assert (one.counts, one.sum) == (all_at_once.counts, all_at_once.sum) == ([2, 1, 1], 5.5)
+def test_a_value_is_counted_in_the_first_bucket_whose_bound_is_not_below_it() -> None:
+    histogram = Histogram((1.0, 2.0, 4.0))
+    for value in (0.0, 0.5, 1.0, 2.0, 3.0, 4.0, 4.5):
+        histogram.observe(value)
+    assert (histogram.counts, histogram.sum) == ([3, 1, 2, 1], 15.0)
 
 
 def test_a_response_without_events_keeps_the_sum_finite() -> None:

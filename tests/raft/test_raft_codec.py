@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from etcdpy.proto import raft_pb2
 from etcdpy.raft import codec
 from etcdpy.raft.errors import MalformedMessage
+from etcdpy.raft.fast_decoding import fast_decode_entry, fast_decode_message
 from etcdpy.raft.messages import (
     ConfChange,
     ConfChangeSingle,
@@ -101,6 +102,32 @@ def test_a_message_survives_encoding_and_decoding(message: Message) -> None:
     decoded = codec.decode_message(codec.encode_message(message))
     assert decoded == message
     assert codec.encode_message(decoded) == codec.encode_message(message)
+
+
+@thorough
+@given(messages(), st.lists(st.tuples(st.integers(0, 150), st.binary(max_size=2)), max_size=2))
+def test_the_fast_path_decodes_as_protobuf_or_not_at_all(message, changes):
+    for data, decode, general in (
+        (codec.encode_message(message), fast_decode_message, general_message),
+        (
+            codec.encode_entry(message.entries[0]),
+            lambda data: fast_decode_entry(data, 0, len(data)),
+            general_entry,
+        ),
+    ):
+        assert message.snapshot is not None or decode(data) == general(data)
+        for place, replacement in changes:
+            data = data[: place % len(data)] + replacement + data[place % len(data) + 1 :]
+        decoded = decode(data)
+        assert decoded is None or decoded == general(data)
+
+
+def general_message(data):
+    return codec._message(raft_pb2.Message.FromString(data))
+
+
+def general_entry(data):
+    return codec._entry(raft_pb2.Entry.FromString(data))
 
 
 @thorough

@@ -175,30 +175,28 @@ def test_an_own_proposal_that_was_forwarded_back_is_accepted() -> None:
     assert network.members[2].applied_data == [b"x"]
 
 
-def test_confirmed_reads_do_not_wait_for_a_save() -> None:
+def test_only_voter_gets_the_same_read_index_without_a_ready() -> None:
     network = leader()
     network[1].propose([b"x"])
     ready = network[1].ready()
+    assert network[1].read_index_alone() == 1
     network[1].read_index(b"r")
-    assert network[1].take_read_states() == [ReadState(1, b"r")]
-    assert network[1].take_read_states() == []
     network[1].advance(ready)
-    assert network[1].ready().read_states == []
+    assert network[1].ready().read_states == [ReadState(1, b"r")]
 
 
-@pytest.mark.parametrize(
-    ("state", "expected"),
-    [
-        (ConfState([1]), True),
-        (ConfState([1], [2]), True),
-        (ConfState([1, 2]), False),
-        (ConfState([2]), False),
-        (ConfState([1], [], [1, 2]), False),
-        (ConfState(), False),
-    ],
-)
-def test_a_member_is_alone_if_it_is_the_only_voter(state: ConfState, expected: bool) -> None:
-    assert RawNode(Config(id=1, randrange=fixed()), conf_state=state).is_alone is expected
+def test_no_read_index_alone_with_other_voters_or_before_the_first_commit_of_the_term():
+    three = Network(THREE)
+    three.elect(1)
+    assert [three[id_].read_index_alone() for id_ in THREE] == [0, 0, 0]
+    network = leader()
+    network.members[1].restart()
+    assert network[1].read_index_alone() == 0
+    network[1].campaign()
+    while network[1].commit == 1:
+        assert network[1].read_index_alone() == 0
+        network.turn(1)
+    assert network[1].read_index_alone() == 2
 
 
 def test_status_shows_progress_on_a_leader_only() -> None:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from etcdpy.auth import NO_USER
 from etcdpy.backend import Backend
 from etcdpy.lease import LeaseNotFound, Lessor
 from etcdpy.mvcc import Store
@@ -21,10 +23,11 @@ from etcdpy.server.apply.fast_requests import (
     fast_decode_put,
     fast_decode_txn,
 )
+from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.request_checks import check_put, check_txn, is_txn_read_only
 from etcdpy.server.apply.txn import apply_put
 from etcdpy.server.errors import KeyNotFound, ServerError
-from tests.support.applying import apply_txn
+from tests.support.applying import apply_txn, as_message, without_empty_unions
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -87,7 +90,7 @@ def test_put_is_decoded_as_by_protobuf(request: PutRequest) -> None:
     else:
         assert simple is not None
         assert (simple.key, simple.value, simple.lease) == (request.key, request.value, request.lease)
-        assert simple.to_message() == request
+        assert as_message(simple) == request
 
 
 @given(st.binary(max_size=40) | st.builds(lambda m: m.SerializeToString()[:-1], txns()))
@@ -95,7 +98,7 @@ def test_malformed_request_is_decoded_as_by_protobuf_or_refused(data: bytes) -> 
     for read, message in ((fast_decode_put, PutRequest), (fast_decode_txn, TxnRequest)):
         simple: Any = read(data)  # type: ignore[operator]
         if simple is not None:
-            assert simple.to_message().SerializeToString() == message.FromString(data).SerializeToString()
+            assert as_message(simple) == without_empty_unions(message.FromString(data))
 
 
 @given(txns(), st.data())
@@ -109,41 +112,7 @@ def test_txn_with_a_changed_byte_is_decoded_as_by_protobuf_or_refused(
     encoded[place] = data.draw(st.integers(0, 255))
     simple = fast_decode_txn(bytes(encoded))
     if simple is not None:
-        rebuilt = TxnRequest(
-            compare=[rebuild_compare(compare) for compare in simple.compares],
-            success=rebuild_side(simple.success),
-            failure=rebuild_side(simple.failure),
-        )
-        assert without_empty_unions(rebuilt) == without_empty_unions(simple.to_message())
-
-
-def rebuild_side(operation: SimplePut | bytes | None) -> list[RequestOp]:
-    if operation is None:
-        return []
-    if isinstance(operation, SimplePut):
-        return [
-            RequestOp(request_put=PutRequest(key=operation.key, value=operation.value, lease=operation.lease))
-        ]
-    return [RequestOp(request_range=RangeRequest(key=operation))]
-
-
-UNION_MEMBERS: list[Any] = ["version", "create_revision", "mod_revision", "value", "lease"]
-
-
-def rebuild_compare(simple: Any) -> Compare:
-    compare = Compare(key=simple.key, target=simple.target, result=simple.result)
-    member = UNION_MEMBERS[simple.target]
-    setattr(compare, member, simple.value if member == "value" else simple.number)
-    return compare
-
-
-def without_empty_unions(request: TxnRequest) -> TxnRequest:
-    """Remove union members that are zero, which equal missing ones."""
-    for compare in request.compare:
-        member = compare.WhichOneof("target_union")
-        if member is not None and not getattr(compare, member):
-            compare.ClearField(member)
-    return request
+        assert as_message(simple) == without_empty_unions(TxnRequest.FromString(bytes(encoded)))
 
 
 class Twin:
@@ -213,6 +182,22 @@ def test_fast_path_gives_the_same_results_as_the_general_path(
     assert fast_twin.state() == general_twin.state()
 
 
+@pytest.mark.patches
+@given(puts() | txns())
+def test_fast_path_checks_the_same_permissions_in_the_same_order(request):
+    is_put = isinstance(request, PutRequest)
+    simple = (fast_decode_put if is_put else fast_decode_txn)(request.SerializeToString())
+    asked = []
+    for form in (request, simple or request):
+        auth = Mock()
+        checks = PermissionChecks(auth, Mock(), Mock())
+        checks.check_lease = auth.check_lease
+        (checks.check_put if is_put else checks.check_txn)(NO_USER, form)
+        # Without the range_end, which is empty, and without repetitions.
+        asked.append(list(dict.fromkeys((name, arguments[1]) for name, arguments, _ in auth.method_calls)))
+    assert asked[0] == asked[1]
+
+
 def test_guarded_update_takes_the_fast_path() -> None:
     guard = Compare(key=b"k", target=Compare.MOD, result=Compare.EQUAL, mod_revision=7)
     update = TxnRequest(
@@ -225,4 +210,4 @@ def test_guarded_update_takes_the_fast_path() -> None:
     assert isinstance(simple.success, SimplePut)
     assert (simple.success.lease, len(simple.success.value), simple.failure) == (2**62, 5000, b"k")
     assert simple.compares[0].number == 7
-    assert simple.to_message() == update
+    assert as_message(simple) == update

@@ -1,7 +1,10 @@
 """Request ids are unique, and every proposal gets exactly one result."""
 
+import pytest
+
 from etcdpy.server.errors import Stopped, Timeout
 from etcdpy.server.proposals import PendingProposal, PendingProposals, RequestIds, Result
+from etcdpy.wire.protobuf import encode_varint
 
 
 def proposal(data: bytes, started: float, answers: list[Result]) -> PendingProposal:
@@ -54,3 +57,13 @@ def test_ids_of_a_later_start_are_larger_even_after_a_burst() -> None:
 def test_lease_ids_are_positive() -> None:
     ids = RequestIds(0xFFFF, 2**40 - 1)
     assert 0 < ids.next_lease_id() < 2**63
+
+
+@pytest.mark.parametrize(
+    ("member_id", "unix_ms"), [(0, 0), (0, 63), (1, 0), (0xFFFF, 2**40 - 1), (7, 2**39 - 1)]
+)
+def test_encoded_ids_are_the_varints_of_the_ids(member_id, unix_ms):
+    ids, expected = RequestIds(member_id, unix_ms), RequestIds(member_id, unix_ms)
+    for _ in range(300):
+        assert ids.next_encoded() == encode_varint(expected.next())
+        assert ids.next() == expected.next()

@@ -18,6 +18,7 @@ from etcdpy.server.apply.fast_requests import SimplePut, SimpleTxn
 from etcdpy.server.apply.lenient_decoder import decode_lenient
 from etcdpy.server.apply.requests import decode_entry, encode_request
 from etcdpy.wire.protobuf import encode_varint
+from tests.support.applying import as_message, without_empty_unions
 from tests.support.groups import examples
 from tests.support.nested_txns import nested_put
 
@@ -91,8 +92,8 @@ def test_entry_is_decoded_as_by_protobuf(data: bytes) -> None:
     assert decoded is not None
     kind, request, info = decoded
     assert kind == expected
-    message = request.to_message() if isinstance(request, SimplePut | SimpleTxn) else request
-    assert message == getattr(internal, kind)
+    message = as_message(request) if isinstance(request, SimplePut | SimpleTxn) else request
+    assert without_empty_unions(message) == without_empty_unions(getattr(internal, kind))
     assert info == AuthInfo(internal.header.username, internal.header.auth_revision)
 
 

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.raft_pb2 import HardState
+from etcdpy.wire.integers import read_u32, read_u64
 from etcdpy.wire.protobuf import decode_varint, encode_field, encode_varint
 
 EDGES = [(1 << bits) + step for bits in (7, 14, 21, 28, 35, 42, 56, 62, 63) for step in (-1, 0)]
@@ -35,3 +36,8 @@ def test_a_varint_without_an_end_or_of_more_than_64_bits_is_refused(data: bytes)
 def test_a_field_is_encoded_as_by_protobuf(size: int) -> None:
     data = bytes(size)
     assert encode_field(b"\x2a", data) == (KeyValue(value=data).SerializeToString() or b"\x2a\0")
+
+
+@given(st.binary(min_size=9, max_size=9))
+def test_big_endian_integers_are_read_as_by_int(data):
+    assert (read_u32(data, 1), read_u64(data, 1)) == (int.from_bytes(data[1:5]), int.from_bytes(data[1:]))

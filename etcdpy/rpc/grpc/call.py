@@ -30,7 +30,7 @@ from etcdpy.rpc.grpc.call_metrics import UNCOUNTED
 
 if TYPE_CHECKING:
     from asyncio import BaseTransport
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Sequence
 
     from etcdpy.rpc.grpc.errors import RpcError
 
@@ -67,7 +67,7 @@ class Call(ABC):
         "started_at",
     )
 
-    def __init__(self, path: str, metadata: Mapping[str, str], peer: str, deadline: float | None) -> None:
+    def __init__(self, path: str, metadata: dict[str, str], peer: str, deadline: float | None) -> None:
         self.path = path
         self.metadata = metadata
         self.peer = peer

@@ -26,6 +26,7 @@ from etcdpy.rpc.grpc.http2_requests import Http2Request
 from etcdpy.rpc.grpc.message_reader import PREFIX_BYTES, MessageReader
 from etcdpy.rpc.grpc.request_headers import TIMEOUT, Route, parse_timeout, percent_encode, read_route
 from etcdpy.rpc.grpc.router import Kind
+from etcdpy.wire.integers import read_u32
 
 if TYPE_CHECKING:
     from asyncio import Transport
@@ -158,7 +159,7 @@ class GrpcConnection:
             or timeout_s == 0.0
             or not 0 <= size <= self.receive_bytes_max
             or data[0]
-            or int.from_bytes(data[1:PREFIX_BYTES], "big") != size
+            or read_u32(data, 1) != size
         ):
             self.on_headers(stream_id, headers, False)
             self.on_data(stream_id, data, True)
@@ -204,7 +205,7 @@ class GrpcConnection:
                 self._http_requests[stream_id].feed(data, end_stream)
             return
         if call.reader is None and len(data) >= PREFIX_BYTES and not data[0]:
-            size = int.from_bytes(data[1:5], "big")
+            size = read_u32(data, 1)
             if len(data) == size + PREFIX_BYTES and size <= self.receive_bytes_max and not call.is_paused:
                 call.deliver(data[PREFIX_BYTES:])
                 if end_stream:
@@ -515,8 +516,13 @@ class Http2Call(Call):
                 return
         counts.replied += 1
         counts.reply_bytes += size
-        prefix = b"\0" + size.to_bytes(4, "big")
-        connection.engine.send_response(self.stream_id, _RESPONSE, (prefix, message), _OK)
+        engine, prefix = connection.engine, size.to_bytes(PREFIX_BYTES, "big")  # a first 0: not compressed
+        if size > LARGE_REPLY_BYTES:  # it is not copied
+            engine.send_headers(self.stream_id, _RESPONSE)
+            engine.send_data(self.stream_id, (prefix, message))
+            engine.send_headers(self.stream_id, _OK, end_stream=True)
+        else:
+            engine.send_response(self.stream_id, _RESPONSE, prefix + message, _OK)
         self._end()
         connection.schedule_flush()
 
@@ -566,7 +572,8 @@ class Http2Call(Call):
         if batch is None:
             batch = self._start_batch()
         size = len(message)
-        batch += (b"\0" + size.to_bytes(4, "big"), message)
+        batch.append(size.to_bytes(PREFIX_BYTES, "big"))
+        batch.append(message)
         self._batch_bytes += size + PREFIX_BYTES
         if self._batch_bytes >= BATCH_BYTES:
             self.flush_batch()

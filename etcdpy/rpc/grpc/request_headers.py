@@ -7,7 +7,6 @@ grpc-go.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from sys import getsizeof
@@ -43,7 +42,7 @@ class Route:
     """The result of parsing the headers of a call: method, metadata and timeout, or a refusal."""
 
     method: Method | None
-    metadata: Mapping[str, str]
+    metadata: dict[str, str]
     timeout_s: float | None
     counts: CallCounts
     encoding: str = ""
@@ -129,9 +128,7 @@ def _utf8(value: str) -> str:
     return value.encode("latin-1").decode("utf-8", "surrogateescape")
 
 
-def _refusal(
-    metadata: Mapping[str, str], status: int, code: Code, text: str, *, is_http: bool = False
-) -> Route:
+def _refusal(metadata: dict[str, str], status: int, code: Code, text: str, *, is_http: bool = False) -> Route:
     """Return a route that refuses the request, with an HTTP status and a gRPC status, as grpc-go does."""
     fields = [
         (":status", str(status)),

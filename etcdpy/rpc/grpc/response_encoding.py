@@ -9,16 +9,12 @@ serialized without header.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from etcdpy.wire.parts import total_size
 from etcdpy.wire.protobuf import encode_varint
 
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-# A header has four varints of at most ten bytes and their tags, so its length always fits into one byte.
-_TAG_HEADER: Final = 0x0A
+_TAG_HEADER: Final = b"\x0a"
 _TAG_CLUSTER_ID: Final = b"\x08"
 _TAG_MEMBER_ID: Final = b"\x10"
 _TAG_REVISION: Final = b"\x18"
@@ -47,51 +43,31 @@ class HeaderEncoder:
         if term != self._term:
             self._term_field = _TAG_RAFT_TERM + encode_varint(term) if term else b""
         revision_field = _TAG_REVISION + encode_varint(revision) if revision else b""
-        header = b"%b%b%b" % (self._identity, revision_field, self._term_field)
-        assert len(header) < 0x80, f"a header of {len(header)} bytes"
+        size = encode_varint(len(self._identity) + len(revision_field) + len(self._term_field))
         self._revision = revision
         self._term = term
-        self._encoded = b"%c%c%b" % (_TAG_HEADER, len(header), header)
+        self._encoded = b"%b%b%b%b%b" % (_TAG_HEADER, size, self._identity, revision_field, self._term_field)
         return self._encoded
 
 
+# Tag and length of RangeResponse.kvs by the size of a key-value. Sizes repeat, so a long list shares these
+# objects. Larger sizes are rare and are not kept.
+_KV_PREFIXES: Final[dict[int, bytes]] = {}
 _CACHED_SIZE_MAX: Final = 1 << 14
-
-
-class _Prefixes(dict[int, bytes]):
-    """A cache of field prefixes (tag and length) by the size of a key-value.
-
-    Sizes repeat, so a list of 10,000 keys can be joined without a Python call for each. Larger sizes are rare
-    and are not cached.
-    """
-
-    def __init__(self, tag: bytes) -> None:
-        super().__init__()
-        self._tag = tag
-
-    def __missing__(self, size: int) -> bytes:
-        prefix = self._tag + encode_varint(size)
-        if size < _CACHED_SIZE_MAX:
-            self[size] = prefix
-        return prefix
-
 
 # Smaller lists are joined before they are sent, which is faster.
 LIST_BYTES_MIN: Final = 1 << 16
 # Less than this is cheaper to join than to queue in parts.
 JOINED_BYTES_MAX: Final = 1 << 18
 
-_KVS: Final = _Prefixes(b"\x12")  # RangeResponse.kvs = 2
 
-
-def encode_range(header: bytes, kvs: Sequence[bytes], count: int, more: bool) -> bytes:
+def encode_range(header: bytes, kvs: list[bytes], count: int, more: bool) -> bytes:
     """Encode a RangeResponse from its header field (or nothing) and serialized key-values. They are copied
     once."""
     tail = range_tail(count, more)
     if len(kvs) == 1:
         return encode_single(header, kvs[0], tail)
-    parts = chain.from_iterable(zip(map(_KVS.__getitem__, map(len, kvs)), kvs, strict=True))
-    return b"".join((header, *parts, tail))
+    return b"".join((header, *kv_fields(kvs), tail))
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,11 +78,11 @@ class EncodedList:
     size: int
 
 
-def encode_list(kvs: Sequence[bytes], count: int, more: bool) -> EncodedList:
+def encode_list(kvs: list[bytes], count: int, more: bool) -> EncodedList:
     """Encode a RangeResponse as parts, without copying the key-values."""
     parts = kv_fields(kvs)
     parts.append(range_tail(count, more))
-    return EncodedList(parts, sum(map(len, parts)))
+    return EncodedList(parts, total_size(parts))
 
 
 def range_tail(count: int, more: bool) -> bytes:
@@ -115,25 +91,34 @@ def range_tail(count: int, more: bool) -> bytes:
     return tail + b"\x20" + encode_varint(count) if count else tail
 
 
-def kv_fields(kvs: Sequence[bytes]) -> list[bytes]:
+def kv_fields(kvs: list[bytes]) -> list[bytes]:
     """Return the key-values, each behind its tag and length as a field of a RangeResponse."""
-    return list(chain.from_iterable(zip(map(_KVS.__getitem__, map(len, kvs)), kvs, strict=True)))
+    parts = []
+    for kv in kvs:
+        prefix = _KV_PREFIXES.get(len(kv))
+        if prefix is None:
+            prefix = b"\x12" + encode_varint(len(kv))
+            if len(kv) < _CACHED_SIZE_MAX:
+                _KV_PREFIXES[len(kv)] = prefix
+        parts.append(prefix)
+        parts.append(kv)
+    return parts
 
 
-def encode_kvs(kvs: Sequence[bytes]) -> list[bytes]:
+def encode_kvs(kvs: list[bytes]) -> list[bytes]:
     """Encode key-values as fields of a RangeResponse. Large ones are not copied."""
     parts = kv_fields(kvs)
-    return [b"".join(parts)] if sum(map(len, parts)) < JOINED_BYTES_MAX else parts
+    return [b"".join(parts)] if total_size(parts) < JOINED_BYTES_MAX else parts
 
 
 def encode_single(header: bytes, kv: bytes, tail: bytes = b"\x20\x01") -> bytes:
     """Encode a RangeResponse with one key-value. The default `tail` is that of a lookup by key."""
-    return b"%b%b%b%b" % (header, _KVS[len(kv)], kv, tail)
+    return b"%b\x12%b%b%b" % (header, encode_varint(len(kv)), kv, tail)
 
 
 def encode_renewal(header: bytes, lease_id: int, ttl: int) -> bytes:
     """Encode the LeaseKeepAliveResponse for a renewed lease."""
-    return b"".join((header, b"\x10", encode_varint(lease_id), b"\x18", encode_varint(ttl)))
+    return b"%b\x10%b\x18%b" % (header, encode_varint(lease_id), encode_varint(ttl))
 
 
 def single_key(data: bytes) -> tuple[bytes, bool] | None:

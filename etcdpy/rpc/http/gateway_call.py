@@ -11,7 +11,7 @@ from etcdpy.rpc.grpc.call import WRITABLE_BYTES, Call
 from etcdpy.rpc.grpc.errors import CALLER_CANCELED, CALLER_DEADLINE, Code, RpcError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Sequence
 
 # Size of the messages of a stream that are sent with one write.
 WRITE_BYTES_MAX = 256 * 1024
@@ -34,7 +34,7 @@ class GatewayCall(Call):
         "transport",
     )
 
-    def __init__(self, path: str, metadata: Mapping[str, str], peer: str, deadline: float | None) -> None:
+    def __init__(self, path: str, metadata: dict[str, str], peer: str, deadline: float | None) -> None:
         super().__init__(path, metadata, peer, deadline)
         self._outgoing: deque[bytes] = deque()
         self._outgoing_bytes = 0

@@ -69,8 +69,9 @@ class TimerWheel:
         self._put(call)
 
     def _put(self, call: Expiring) -> None:
-        assert call.deadline is not None, "a call without a deadline"
-        slot = int(call.deadline / SLOT_S)
+        deadline = call.deadline
+        assert deadline is not None, "a call without a deadline"
+        slot = int(deadline / SLOT_S)
         assert slot >= self._position, (slot, self._position)
         if slot - self._position < SLOTS:
             self._slots[slot & _MASK].add(call)
@@ -79,8 +80,9 @@ class TimerWheel:
 
     def discard(self, call: Expiring) -> None:
         """Remove a call that has ended before its deadline."""
-        assert call.deadline is not None, "a call without a deadline"
-        self._slots[int(call.deadline / SLOT_S) & _MASK].discard(call)
+        deadline = call.deadline
+        assert deadline is not None, "a call without a deadline"
+        self._slots[int(deadline / SLOT_S) & _MASK].discard(call)
         if self._later:
             self._later.discard(call)
 

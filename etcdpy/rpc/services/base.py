@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING
 
 from mypy_extensions import mypyc_attr
@@ -48,8 +47,7 @@ class Service:
     def propose_canonical(self, call: Call, kind: str, data: bytes, done: Done | None = None) -> None:
         """Propose a serialized request. It must be in canonical form (`rpc.grpc.request_decoding`)."""
         member = self._member
-        if done is None:
-            done = partial(self.send_result, call)
+        done = done or (lambda result: self.send_result(call, result))
         if member.state.auth.is_enabled:
             member.propose(kind, data, done, auth_info(member, call))
         else:

@@ -37,6 +37,7 @@ from etcdpy.server.apply.request_checks import (
 )
 from etcdpy.server.apply.txn import read_txn
 from etcdpy.server.errors import NoSpace
+from etcdpy.wire.parts import total_size
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -177,7 +178,7 @@ class KV(Service):
             return
         reader.close()
         on_read(True)
-        if sum(map(len, kvs)) < LIST_BYTES_MIN:
+        if total_size(kvs) < LIST_BYTES_MIN:
             call.reply(encode_range(header, kvs, reader.count, reader.has_more))
             return
         encoded = encode_list(kvs, reader.count, reader.has_more)

@@ -14,6 +14,7 @@ from etcdpy.rpc.grpc.errors import FAULTS, REPLY_BYTES_MAX, reply_too_large, to_
 from etcdpy.rpc.grpc.response_encoding import EncodedList, encode_kvs, kv_fields, range_tail
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.errors import Stopped
+from etcdpy.wire.parts import total_size
 from etcdpy.wire.protobuf import encode_field, encode_varint
 
 if TYPE_CHECKING:
@@ -178,7 +179,7 @@ class LargeResponse(PagedRead):
 
     def _add(self, measured: MeasuredRange, kvs: list[bytes]) -> None:
         fields = kv_fields(kvs)
-        size = sum(map(len, fields))
+        size = total_size(fields)
         measured.size += size
         if not self._is_collecting:
             return

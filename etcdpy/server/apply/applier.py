@@ -188,8 +188,6 @@ class Applier:
 
     def _check_allowed(self, kind: RequestKind, request: Any, info: AuthInfo) -> None:
         """Raise an error if an alarm stops the request, or if the user lacks a permission."""
-        if isinstance(request, SimplePut | SimpleTxn):
-            request = request.to_message()
         if kind.writes and self._alarms.is_active(CORRUPT):
             raise Corrupt
         if kind.needs_space and self._alarms.is_active(NOSPACE) and (kind.name != "txn" or _has_put(request)):
@@ -283,9 +281,9 @@ class Applier:
         return self._auth.authenticate(request.name, request.simple_token, self._index)
 
 
-def _has_put(request: pb.TxnRequest) -> bool:
+def _has_put(request: pb.TxnRequest | SimpleTxn) -> bool:
     """Whether any branch of a Txn or of a nested one puts a key."""
-    return any(
+    return isinstance(request, SimpleTxn) or any(
         operation.HasField("request_put")
         for txn in txns.nested_txns(request)
         for side in (txn.success, txn.failure)

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.lease import LeaseNotFound
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.proto.rpc_pb2 import Compare, PutRequest, TxnRequest
+from etcdpy.proto.rpc_pb2 import Compare
 from etcdpy.server.apply.compares import (
     TARGET_CREATE,
     TARGET_LEASE,
@@ -30,7 +30,7 @@ from etcdpy.server.apply.compares import (
     TARGET_VERSION,
     comparison_holds,
 )
-from etcdpy.wire.protobuf import decode_varint, encode_varint
+from etcdpy.wire.protobuf import decode_varint, encode_field, encode_varint
 
 if TYPE_CHECKING:
     from etcdpy.lease import Lessor
@@ -70,9 +70,6 @@ class SimplePut:
         self.value = value
         self.lease = lease
 
-    def to_message(self) -> PutRequest:
-        return PutRequest(key=self.key, value=self.value, lease=self.lease)
-
 
 class SimpleCompare:
     """A Compare of one key with `value` if the target is the value, otherwise with `number`."""
@@ -90,25 +87,20 @@ class SimpleCompare:
 class SimpleTxn:
     """A TxnRequest whose branches have at most one operation each: a put, or the key to read.
 
-    At least one of them is a put. `data` is the serialized request.
+    At least one of them is a put.
     """
 
-    __slots__ = ("compares", "data", "failure", "success")
+    __slots__ = ("compares", "failure", "success")
 
     def __init__(
         self,
-        data: bytes,
         compares: list[SimpleCompare],
         success: SimplePut | bytes | None,
         failure: SimplePut | bytes | None,
     ) -> None:
-        self.data = data
         self.compares = compares
         self.success = success
         self.failure = failure
-
-    def to_message(self) -> TxnRequest:
-        return TxnRequest.FromString(self.data)
 
 
 class EncodedResponse:
@@ -184,7 +176,7 @@ def fast_decode_txn(data: bytes) -> SimpleTxn | None:
     except (ValueError, IndexError):
         return None
     if isinstance(success, SimplePut) or isinstance(failure, SimplePut):
-        return SimpleTxn(data, compares, success, failure)
+        return SimpleTxn(compares, success, failure)
     return None  # A Txn that only reads is not written to the log.
 
 
@@ -278,15 +270,14 @@ def fast_apply_txn(txn: WriteTxn, lessor: Lessor, request: SimpleTxn) -> Encoded
         return EncodedResponse(outcome)
     if isinstance(operation, SimplePut):
         fast_apply_put(txn, lessor, operation)
-        # ResponseOp.response_put = 2, PutResponse.header = 1
-        response = b"\x12" + _with_length(b"\x0a" + _with_length(_encode_header(txn)))
+        response = encode_field(b"\x12", _encode_header(txn))  # ResponseOp.response_put = 2
     else:
         kv = txn.get(operation)
-        response = b"\x0a" + _with_length(_encode_header(txn))
+        response = _encode_header(txn)
         if kv is not None:
-            response = b"%b\x12%b%b" % (response, _with_length(kv), _ONE_KEY)
-        response = b"\x0a" + _with_length(response)  # ResponseOp.response_range = 1
-    return EncodedResponse(b"%b\x1a%b" % (outcome, _with_length(response)))  # TxnResponse.responses = 3
+            response = b"%b%b%b" % (response, encode_field(b"\x12", kv), _ONE_KEY)
+        response = encode_field(b"\x0a", response)  # ResponseOp.response_range = 1
+    return EncodedResponse(outcome + encode_field(b"\x1a", response))  # TxnResponse.responses = 3
 
 
 def _compare_holds(txn: WriteTxn, compare: SimpleCompare) -> bool:
@@ -310,9 +301,5 @@ def _compare_holds(txn: WriteTxn, compare: SimpleCompare) -> bool:
 
 
 def _encode_header(txn: WriteTxn) -> bytes:
-    """Encode the header of one operation's response, which has only the revision."""
-    return b"\x18" + encode_varint(txn.revision)
-
-
-def _with_length(data: bytes) -> bytes:
-    return encode_varint(len(data)) + data
+    """Encode the header field of one operation's response, which has only the revision."""
+    return encode_field(b"\x0a", b"\x18" + encode_varint(txn.revision))

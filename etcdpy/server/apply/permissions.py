@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.auth import AuthError
+from etcdpy.server.apply.fast_requests import SimplePut, SimpleTxn
 from etcdpy.server.apply.txn import nested_txns
 
 if TYPE_CHECKING:
@@ -36,17 +37,32 @@ class PermissionChecks:
         self._lessor = lessor
         self._store = store
 
-    def check_txn(self, info: AuthInfo, request: pb.TxnRequest) -> None:
+    def check_txn(self, info: AuthInfo, request: pb.TxnRequest | SimpleTxn) -> None:
         """Check both branches and all nested Txns.
 
         The branch that is not taken counts as well, because the response shows the result of the compares.
         """
+        if isinstance(request, SimpleTxn):
+            for simple in request.compares:
+                self._auth.check_read(info, simple.key)
+            self._check_simple(info, request.success)
+            self._check_simple(info, request.failure)
+            return
         checked_leases: set[int] = set()
         for txn in nested_txns(request):
             for compare in txn.compare:
                 self._auth.check_read(info, compare.key, compare.range_end)
             self._check_operations(info, txn.success, checked_leases)
             self._check_operations(info, txn.failure, checked_leases)
+
+    def _check_simple(self, info: AuthInfo, operation: SimplePut | bytes | None) -> None:
+        """Check a put of the fast path, or the key that it reads."""
+        if isinstance(operation, SimplePut):
+            self._auth.check_write(info, operation.key)
+            if operation.lease:
+                self.check_lease(info, operation.lease)
+        elif operation is not None:
+            self._auth.check_read(info, operation)
 
     def check_lease(self, info: AuthInfo, lease_id: int) -> None:
         """Check that the user may write all keys of a lease, which deletes them when it ends."""
@@ -89,9 +105,12 @@ class PermissionChecks:
         """Check that the user has the role root."""
         self._auth.check_admin(info)
 
-    def check_put(self, info: AuthInfo, request: pb.PutRequest) -> None:
+    def check_put(self, info: AuthInfo, request: pb.PutRequest | SimplePut) -> None:
         """Check the key, the previous value if it is requested, and the lease."""
-        self._check_put(info, request, set())
+        if isinstance(request, SimplePut):
+            self._check_simple(info, request)
+        else:
+            self._check_put(info, request, set())
 
     def _check_put(self, info: AuthInfo, request: pb.PutRequest, checked_leases: set[int]) -> None:
         self._auth.check_write(info, request.key)

@@ -45,9 +45,6 @@ _KINDS_BY_TAG: Final[dict[int, str]] = {
 _ENCODED_TAGS: Final[dict[str, bytes]] = {kind: encode_varint(tag) for tag, kind in _KINDS_BY_TAG.items()}
 _BEFORE_HEADER: Final = frozenset(kind for kind, number in _FIELDS.items() if number < _HEADER_FIELD)
 
-# Request ids count up, so all but their lowest 14 bits stay the same for thousands of requests.
-_encode_high_bits: Final = lru_cache(maxsize=1)(encode_varint)
-
 
 def encode_request(
     kind: str, data: bytes, request_id: int, username: str = "", auth_revision: int = 0
@@ -58,20 +55,21 @@ def encode_request(
         kind: field name in InternalRaftRequest.
         data: the serialized request.
     """
-    if request_id >> 14:
-        low_bits = bytes((request_id & 0x7F | 0x80, request_id >> 7 & 0x7F | 0x80))
-        header = b"\x08" + low_bits + _encode_high_bits(request_id >> 14)
-    else:
-        header = b"\x08" + encode_varint(request_id) if request_id else b""
+    return wrap_request(kind, data, encode_varint(request_id) if request_id else b"", username, auth_revision)
+
+
+def wrap_request(kind: str, data: bytes, encoded_id: bytes, username: str, auth_revision: int) -> bytes:
+    """As `encode_request`, with the varint of the id."""
+    header = b"\x08" + encoded_id if encoded_id else b""
     if username:
         name = encode_name(username)
         header = b"%b\x12%b%b" % (header, encode_varint(len(name)), name)
     if auth_revision:
         header = b"%b\x18%b" % (header, encode_varint(auth_revision))
-    header_field = (_ENCODED_HEADER_TAG, encode_varint(len(header)), header)
-    request_field = (_ENCODED_TAGS[kind], encode_varint(len(data)), data)
-    is_first = kind in _BEFORE_HEADER
-    return b"".join(request_field + header_field if is_first else header_field + request_field)
+    header_size, tag, size = encode_varint(len(header)), _ENCODED_TAGS[kind], encode_varint(len(data))
+    if kind in _BEFORE_HEADER:
+        return b"%b%b%b%b%b%b" % (tag, size, data, _ENCODED_HEADER_TAG, header_size, header)
+    return b"%b%b%b%b%b%b" % (_ENCODED_HEADER_TAG, header_size, header, tag, size, data)
 
 
 def decode_entry(data: bytes) -> tuple[str, Any, AuthInfo] | None:
@@ -160,6 +158,12 @@ def _decode_user(data: bytes, position: int, end: int) -> AuthInfo:
         revision, position = decode_varint(data, position + 1)
     if position != end or revision < 0:  # an unsigned number that was decoded as an int64
         raise ValueError("an unusual RequestHeader")
+    return _user(name, revision)
+
+
+@lru_cache(maxsize=16)
+def _user(name: bytes, revision: int) -> AuthInfo:
+    """Cached, because a few users write most entries."""
     return AuthInfo(decode_name(name), revision)
 
 

@@ -43,7 +43,9 @@ class RequestTimes:
         """Count the proposals of a batch."""
         for kind, starts in self._started_at.items():
             if starts:
-                self.histograms[kind, True].observe_since(starts, now)
+                histogram = self.histograms[kind, True]
+                for start in starts:
+                    histogram.observe(now - start)
                 starts.clear()
 
 

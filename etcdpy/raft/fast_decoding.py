@@ -1,0 +1,117 @@
+"""Fast path for the entries and messages that members send all the time: decodes them without protobuf.
+
+A protobuf message costs a call for each field that is read. The decoders return None for everything unusual,
+such as a snapshot, an unknown field or malformed bytes. `codec` then uses protobuf, which has to give the
+same results; `tests/raft/test_raft_codec.py` compares the two.
+"""
+
+from typing import Final
+
+from etcdpy.wire.protobuf import decode_varint
+
+from .messages import Entry, EntryType, Message, MessageType
+
+MESSAGE_TYPES: Final = tuple(MessageType)
+ENTRY_TYPES: Final = tuple(EntryType)
+assert all(position == kind for position, kind in enumerate(MESSAGE_TYPES)), MESSAGE_TYPES
+
+# Tags of fields: number << 3 | wire type, which is 0 for a varint and 2 for bytes.
+_TYPE: Final = 1 << 3
+_ENTRY_TERM: Final = 2 << 3
+_ENTRY_INDEX: Final = 3 << 3
+_ENTRY_DATA: Final = 4 << 3 | 2
+_TO: Final = 2 << 3
+_FROM: Final = 3 << 3
+_TERM: Final = 4 << 3
+_LOG_TERM: Final = 5 << 3
+_INDEX: Final = 6 << 3
+_ENTRIES: Final = 7 << 3 | 2
+_COMMIT: Final = 8 << 3
+_REJECT: Final = 10 << 3
+_REJECT_HINT: Final = 11 << 3
+_CONTEXT: Final = 12 << 3 | 2
+_VOTE: Final = 13 << 3
+
+
+def fast_decode_entry(data: bytes, position: int, end: int) -> Entry | None:
+    """Decode the entry in `data[position:end]`, or return None if it needs the general path."""
+    entry = Entry(0, 0)
+    try:
+        while position < end:
+            tag = data[position]
+            number, position = _decode_unsigned(data, position + 1)
+            if tag == _TYPE:
+                entry.type = ENTRY_TYPES[number]
+            elif tag == _ENTRY_TERM:
+                entry.term = number
+            elif tag == _ENTRY_INDEX:
+                entry.index = number
+            elif tag == _ENTRY_DATA and number <= end - position:
+                entry.data = data[position : position + number]
+                position += number
+            else:
+                return None
+    except (ValueError, IndexError, OverflowError):
+        return None
+    return entry if position == end else None
+
+
+def fast_decode_message(data: bytes) -> Message | None:
+    """Decode a message, or return None if it needs the general path."""
+    entries: list[Entry] = []
+    message = Message(MessageType.HUP, entries=entries)
+    position, end = 0, len(data)
+    try:
+        while position < end:
+            tag = data[position]
+            number, position = _decode_unsigned(data, position + 1)
+            if tag not in (_ENTRIES, _CONTEXT):
+                _set_number(message, tag, number)
+                continue
+            start, position = position, position + number
+            if position > end:
+                return None
+            if tag == _CONTEXT:
+                message.context = data[start:position]
+            elif (entry := fast_decode_entry(data, start, position)) is not None:
+                entries.append(entry)
+            else:
+                return None
+    except (ValueError, IndexError, OverflowError):
+        return None
+    return message
+
+
+def _set_number(message: Message, tag: int, number: int) -> None:
+    if tag == _TYPE:
+        message.type = MESSAGE_TYPES[number]
+    elif tag == _TO:
+        message.to = number
+    elif tag == _FROM:
+        message.from_ = number
+    elif tag == _TERM:
+        message.term = number
+    elif tag == _LOG_TERM:
+        message.log_term = number
+    elif tag == _INDEX:
+        message.index = number
+    elif tag == _COMMIT:
+        message.commit = number
+    elif tag == _REJECT:
+        message.reject = number != 0
+    elif tag == _REJECT_HINT:
+        message.reject_hint = number
+    elif tag == _VOTE:
+        message.vote = number
+    else:
+        raise ValueError("another field")
+
+
+def _decode_unsigned(data: bytes, offset: int) -> tuple[int, int]:
+    """Return the uint64 at `offset` and the offset after it. Its varint must be as short as possible."""
+    if data[offset] < 128:
+        return data[offset], offset + 1
+    number, offset = decode_varint(data, offset)
+    if not data[offset - 1]:
+        raise ValueError("a varint that is longer than necessary")
+    return number if number >= 0 else number + (1 << 64), offset
