@@ -352,6 +352,18 @@ DOCTOR: Final = Command(
     title=MAINTENANCE,
     is_addition=True,
 )
+ROLLBACK: Final = Command(
+    "rollback",
+    "Puts a key or prefix back as it was, as new writes",
+    usage=f"{NAME} rollback <key> [--prefix] --to-rev=<revision> [flags]",
+    flags=flags.ROLLBACK,
+    run=_import_on_run("rollback.command", "rollback"),
+    parents=(NAME,),
+    long=help_texts.ROLLBACK,
+    example=help_texts.ROLLBACK_EXAMPLES,
+    title=KEYS,
+    is_addition=True,
+)
 
 # In the order of etcdctl, which determines the order of suggestions for a mistyped name.
 ROOT: Final = Command(
@@ -408,6 +420,7 @@ ROOT: Final = Command(
             usage="[options] <revision>",
             title=KEYS,
         ),
+        ROLLBACK,
         ALARM,
         _command(
             "defrag",

@@ -86,6 +86,21 @@ DOCTOR_EXAMPLES: Final = f"""  # Examine the cluster of the member at 127.0.0.1:
   # Also compare the data of the members, and print JSON
   {NAME} --endpoints=https://10.0.0.1:2379 --cacert=ca.crt --user=root doctor --hash -w json"""
 
+ROLLBACK: Final = """Puts a key, or all keys with a prefix, back as they were at an earlier revision.
+
+It shows what it would create, change and delete, and asks. The changes are new writes, so watchers see them
+and all other keys stay as they are. The old values come from the cluster's history, or with --from-backup
+from its archive.
+
+Keys that have a lease, then or now, are skipped. A key that changes meanwhile is left alone. A large change
+needs several transactions; if it is interrupted, continue with the command that it has printed."""
+
+ROLLBACK_EXAMPLES: Final = f"""  # Undo the deletion that has made revision 1043
+  {NAME} rollback /app/ --prefix --to-rev=1042
+
+  # Show what has changed since a time that the cluster has compacted
+  {NAME} rollback /app/ --prefix --from-backup=file:///backup --to-time=2026-12-24T18:00:00Z --dry-run"""
+
 CHECK_DATASCALE: Final = """Writes keys and prints how much memory the server needs for them.
 
 The memory is that of the first endpoint."""

@@ -9,31 +9,21 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left
-from os.path import commonprefix
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import CompactedError, EtcdError
-from etcdpy.ctl.key_ranges import prefix_end
+from etcdpy.ctl.range_pages import FIRST_KEY, read_pages
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.usage.sums import NAME_BYTES_MAX, UsageSums
+from etcdpy.usage.sums import UsageSums
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable
 
     from etcdpy.ctl.client import CommandClient
-    from etcdpy.proto.kv_pb2 import KeyValue
+    from etcdpy.ctl.range_pages import Read
     from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest
 
-    Read = Callable[[pb.RangeRequest], pb.RangeResponse]
-
-# The size of values is known only afterwards, so pages start small and shrink after large ones.
-PAGE_KEYS_FIRST: Final = 4
-PAGE_KEYS_MAX: Final = 256
-PAGE_BYTES: Final = 2 << 20
-# A range with more keys is narrowed.
-RANGE_KEYS_MAX: Final = 4096
-FIRST_KEY: Final = b"\0"
 ALARM: Final = re.compile(r"memberID:(\d+) +alarm:(\w+)")
 
 
@@ -57,33 +47,6 @@ def report_from_ranges(
     report.database.compact_revision = _find_compact_revision(read, key, report.database.revision)
     report.database.members = _count_members(client, endpoint)
     return report
-
-
-def read_pages(read: Read, prefix: bytes) -> Iterator[Sequence[KeyValue]]:
-    """Yield all keys with a prefix, in order.
-
-    etcd visits all keys of a range to count them, whatever the limit. So each request covers only the keys
-    that share `width` bytes with the last one. The window narrows if it is crowded, and widens at its end.
-    """
-    last, width, limit = prefix, len(prefix), PAGE_KEYS_FIRST
-    start, final_end = prefix or FIRST_KEY, prefix_end(prefix)
-    while True:
-        end = prefix_end(last[:width])
-        response = read(pb.RangeRequest(key=start, range_end=end, limit=limit))
-        if response.kvs:
-            yield response.kvs
-            fitting = len(response.kvs) * PAGE_BYTES // response.ByteSize()
-            limit = max(1, min(2 * limit, fitting, PAGE_KEYS_MAX))
-        if response.more:
-            last = response.kvs[-1].key
-            start = last + b"\0"
-            if response.count > RANGE_KEYS_MAX:
-                shared = len(commonprefix([response.kvs[0].key, last]))  # noqa: RUF071 - keys are not paths
-                width = min(max(shared, width + 1), len(last), NAME_BYTES_MAX)
-        elif end == final_end:
-            return
-        else:
-            start, width = end, width - 1
 
 
 def _describe_database(database: DatabaseUsage, status: pb.StatusResponse) -> None:

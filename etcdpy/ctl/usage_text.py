@@ -10,7 +10,7 @@ from etcdpy.commandline.table import table_text
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.proto.usage_pb2 import PrefixUsage
 from etcdpy.usage.advice import advise, limitations
-from etcdpy.usage.labels import key_label
+from etcdpy.usage.labels import hex_label, key_label
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -28,7 +28,7 @@ def report_text(
     report: UsageReport, endpoint: str, program: Sequence[str], *, has_borders: bool, is_hex: bool
 ) -> str:
     """Format a report. `program` is the start of the advised commands: its name and connection flags."""
-    label = _hex_label if is_hex else key_label
+    label = hex_label if is_hex else key_label
     table = table_text if has_borders else _columns_text
     sizes = ["live", "history", "versions"] if report.has_history else ["live"]
     parts = [
@@ -145,7 +145,3 @@ def _lines(lines: Iterator[str]) -> str:
 
 def _share(part: int, whole: int) -> str:
     return f"{part / max(whole, 1):.0%}"
-
-
-def _hex_label(key: bytes) -> str:
-    return "".join(f"\\x{byte:02x}" for byte in key)

@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from etcdpy.ctl.usage_ranges import PAGE_BYTES, read_pages
+from etcdpy.ctl.range_pages import PAGE_BYTES, read_pages
 from etcdpy.ctl.usage_text import report_text
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
@@ -120,8 +120,8 @@ class Ranges:
 
 @pytest.mark.parametrize("prefix", [b"", b"a", b"\xff", b"a\xff", b"\x00"])
 def test_pages_have_each_key_once(prefix, monkeypatch):
-    monkeypatch.setattr("etcdpy.ctl.usage_ranges.RANGE_KEYS_MAX", 4)
-    monkeypatch.setattr("etcdpy.ctl.usage_ranges.PAGE_KEYS_MAX", 3)
+    monkeypatch.setattr("etcdpy.ctl.range_pages.RANGE_KEYS_MAX", 4)
+    monkeypatch.setattr("etcdpy.ctl.range_pages.PAGE_KEYS_MAX", 3)
     keys = random_keys(random.Random(1), 1000)
     assert Ranges(keys).scan(prefix) == [key for key in keys if key.startswith(prefix)]
 

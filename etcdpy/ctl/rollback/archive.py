@@ -1,0 +1,143 @@
+"""Reads the target of a rollback from an archive, after it has checked that this is the cluster's own."""
+
+from __future__ import annotations
+
+import time
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.backup.archive import Archive
+from etcdpy.backup.catalog import Catalog, time_text
+from etcdpy.backup.encryption import Identities
+from etcdpy.backup.errors import BackupError, NotRestorableError, SettingError, WrongKeyError
+from etcdpy.backup.moments import Moment, choose_files, parse_time
+from etcdpy.backup.store import open_store
+from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
+from etcdpy.commandline.progress import Progress
+from etcdpy.ctl.rollback.evidence import OtherHistory, check_keys, check_position
+from etcdpy.ctl.rollback.request import Target
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.systems import NEEDS_UNIX, is_unix
+from etcdpy.text_input import unwrap
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from contextlib import AbstractContextManager
+
+    from etcdpy.backup.catalog import TimelineCatalog
+    from etcdpy.backup.replay import Replay
+    from etcdpy.commandline.parser import Options
+    from etcdpy.ctl.rollback.history import History
+    from etcdpy.mvcc import Store
+
+# How long to wait for a moment that is not archived yet: three uploads.
+UPLOAD_WAIT_S: Final = 15.0
+UPLOAD_POLL_S: Final = 1.0
+
+
+@contextmanager
+def open_archive(history: History, options: Options) -> Iterator[tuple[Target, Iterable[KeyValue]]]:
+    """Yield the target that the flags name, and its keys. Raises CommandError or EtcdError."""
+    if not is_unix():
+        raise CommandError(NEEDS_UNIX.format("--from-backup"))
+    try:
+        if "to-time" in options.given:
+            moment = Moment(time_ns=parse_time(options.text("to-time")))
+        else:
+            moment = Moment(revision=options.number("to-rev"))
+        identities = Identities.from_files(map(Path, options.texts("identity")))
+        archive = Archive(open_store(unwrap(options.text("from-backup"))), identities=identities)
+        timeline = _find_moment(history, archive, unwrap(options.text("timeline")), moment)
+        try:
+            is_confirmed = _check_end(history, timeline, choose_files(timeline, moment).revision)
+            with _replayed(timeline, moment) as replay:
+                read = partial(_read, replay.store)
+                is_confirmed |= check_keys(history, read, replay.revision)
+                notes = tuple(_notes(replay, moment, is_confirmed=is_confirmed))
+                yield Target(replay.revision, timeline.id, notes), history.selection.read(read)
+        except OtherHistory as error:
+            raise CommandError(_refusal(timeline, error)) from None
+    except BackupError as error:
+        code = EXIT_BAD_ARGUMENTS if isinstance(error, SettingError) else EXIT_ERROR
+        raise CommandError(str(error), code) from error
+
+
+def _find_moment(history: History, archive: Archive, timeline_id: str, moment: Moment) -> TimelineCatalog:
+    """Return the timeline. If it ends before the moment and the cluster has gone on, wait for the rest."""
+    current, deadline = history.header().revision, time.monotonic() + UPLOAD_WAIT_S
+    with Progress("Reading the archive", in_bytes=False):
+        while True:
+            timeline = _choose_timeline(history, Catalog(archive), timeline_id)
+            end = timeline.newest()
+            if end is None or end.revision >= current:
+                return timeline
+            if end.revision >= (moment.revision or 0) and end.time_ns >= (moment.time_ns or 0):
+                return timeline
+            if time.monotonic() >= deadline:
+                raise NotRestorableError(
+                    f"the archive ends before that moment, and the cluster is at revision {current}; "
+                    f"`etcdpyctl doctor` shows whether the backup works\n{timeline.describe()}"
+                )
+            time.sleep(UPLOAD_POLL_S)
+
+
+def _choose_timeline(history: History, catalog: Catalog, timeline_id: str) -> TimelineCatalog:
+    """Return the named timeline, or the only one that can be the cluster's."""
+    candidates = [one for one in catalog.timelines if not one.is_empty]
+    if timeline_id or not candidates:
+        candidates = [catalog.choose_timeline(timeline_id or None)]
+    possible, refusals = [], []
+    for timeline in candidates:
+        try:
+            check_position(history, timeline)
+        except OtherHistory as error:
+            refusals.append(_refusal(timeline, error))
+        else:
+            possible.append(timeline)
+    if not possible:
+        raise NotRestorableError("\n".join(refusals))
+    if len(possible) > 1:
+        problem = "several timelines can be this cluster's; choose one with --timeline"
+        raise NotRestorableError("\n".join([problem, *(one.describe() for one in possible)]))
+    return possible[0]
+
+
+def _check_end(history: History, timeline: TimelineCatalog, target: int) -> bool:
+    """Compare the newest state with the cluster, which is most likely to have that revision still."""
+    end = timeline.newest()
+    if end is None or end.revision == target:
+        return False
+    # The target may be readable without the later files, and without the key of a later recipient.
+    with suppress(NotRestorableError, WrongKeyError), _replayed(timeline, Moment()) as replay:
+        return check_keys(history, partial(_read, replay.store), replay.revision)
+    return False
+
+
+def _replayed(timeline: TimelineCatalog, moment: Moment) -> AbstractContextManager[Replay]:
+    from etcdpy.backup.replay import replayed  # unlike the rest of etcdpyctl, it needs Unix
+
+    return replayed(timeline, moment, progress=Progress)
+
+
+def _read(store: Store, request: pb.RangeRequest) -> pb.RangeResponse:
+    found = store.range(request.key, request.range_end, limit=request.limit)
+    return pb.RangeResponse(kvs=map(KeyValue.FromString, found.kvs), more=found.count > len(found.kvs))
+
+
+def _notes(replay: Replay, moment: Moment, *, is_confirmed: bool) -> Iterator[str]:
+    when = time_text(replay.mark.time_ns)
+    yield f"The archive's timeline {replay.timeline.id} had revision {replay.revision} by {when}."
+    if moment.time_ns is not None and replay.mark.is_approximate:
+        yield "Times near this one are approximate: the member was catching up, so the writes were earlier."
+    if not is_confirmed:
+        yield (
+            "No key confirms that the archive is this cluster's, because the cluster has compacted its "
+            "revisions and has none of its keys. The cluster id fits."
+        )
+
+
+def _refusal(timeline: TimelineCatalog, error: OtherHistory) -> str:
+    return f"timeline {timeline.id} of the archive is not the history of this cluster: {error}"

@@ -1,0 +1,136 @@
+"""The changes of one rollback, and how far each has come.
+
+They are kept in a temporary SQLite database, so that memory does not grow with them and a later compaction
+cannot take the old values away. Its file is private, and gone when the process ends.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from enum import IntEnum
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from etcdpy.proto.kv_pb2 import Event
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.proto.kv_pb2 import KeyValue
+
+# The encoding of one comparison and one operation, without the key and the value.
+OVERHEAD_BYTES: Final = 48
+# Values have a table of their own, because SQLite rewrites a whole row when its state changes.
+_SCHEMA: Final = """
+    PRAGMA journal_mode = OFF;
+    CREATE TABLE changes (id INTEGER PRIMARY KEY, action, state, mod_revision, size, key UNIQUE);
+    CREATE TABLE old_values (id INTEGER PRIMARY KEY, value);
+"""
+
+
+class Action(IntEnum):
+    """The write that puts a key back."""
+
+    CREATE = 0
+    CHANGE = 1
+    DELETE = 2
+    NONE = 3
+
+
+class State(IntEnum):
+    """What has become of a key."""
+
+    PENDING = 0
+    RESTORED = 1
+    """Its last write after the baseline has put it back."""
+    MODIFIED = 2
+    """Its last write after the baseline was any other."""
+    LEASED = 3
+    TOO_LARGE = 4
+
+
+class Change(NamedTuple):
+    """A write. `mod_revision` is that of the key at the baseline, 0 if it did not exist."""
+
+    id: int
+    key: bytes
+    action: Action
+    mod_revision: int
+    size: int
+    value: bytes
+
+
+class Plan:
+    """The keys that differ, in order. One thread at a time may use it. Methods raise sqlite3.Error."""
+
+    def __init__(self) -> None:
+        self._database = sqlite3.connect("", check_same_thread=False)
+        self._database.executescript(_SCHEMA)
+
+    def close(self) -> None:
+        """Delete the database."""
+        self._database.close()
+
+    def add(self, key: bytes, then: KeyValue | None, now: KeyValue | None) -> None:
+        """Compare a key at the target with the same key at the baseline. Keys must be added in order."""
+        state = State.PENDING
+        if (then is not None and then.lease) or (now is not None and now.lease):
+            action, state, then = Action.NONE, State.LEASED, None
+        elif then is None:
+            action = Action.DELETE
+        elif now is None:
+            action = Action.CREATE
+        elif then.value != now.value:
+            action = Action.CHANGE
+        else:
+            return
+        value = b"" if then is None else then.value
+        size = OVERHEAD_BYTES + 2 * len(key) + len(value)
+        row = (int(action), int(state), 0 if now is None else now.mod_revision, size, key)
+        added = self._database.execute("INSERT INTO changes VALUES (NULL, ?, ?, ?, ?, ?)", row)
+        self._database.execute("INSERT INTO old_values VALUES (?, ?)", (added.lastrowid, value))
+
+    def record(self, event: Event) -> bool:
+        """Record a write after the baseline. Return whether it has put a key of the plan back."""
+        query = "SELECT id, action, value FROM changes JOIN old_values USING (id) WHERE key = ?"
+        row = self._database.execute(query, (event.kv.key,)).fetchone()
+        if row is None or row[1] == Action.NONE:
+            return False
+        number, action, value = row
+        if event.type == Event.DELETE:
+            is_restored = bool(action == Action.DELETE)
+        else:
+            is_restored = action != Action.DELETE and not event.kv.lease and event.kv.value == value
+        self.set_state(number, State.RESTORED if is_restored else State.MODIFIED)
+        return is_restored
+
+    def set_state(self, number: int, state: State) -> None:
+        """Set the state of the change with this id."""
+        self._database.execute("UPDATE changes SET state = ? WHERE id = ?", (int(state), number))
+
+    def pending(self, first_id: int = 0) -> Iterator[Change]:
+        """Yield the changes that are still to be written, from an id on."""
+        query = """SELECT id, key, action, mod_revision, size, value FROM changes JOIN old_values USING (id)
+            WHERE id >= ? AND state = ? ORDER BY id"""
+        for number, key, action, *rest in self._database.execute(query, (first_id, int(State.PENDING))):
+            yield Change(number, key, Action(action), *rest)
+
+    def pending_sizes(self) -> Iterator[int]:
+        """Yield the size in a request of each change that is still to be written."""
+        query = "SELECT size FROM changes WHERE state = ? ORDER BY id"
+        return (size for (size,) in self._database.execute(query, (int(State.PENDING),)))
+
+    def pending_bounds(self) -> tuple[bytes, bytes]:
+        """Return the first and the last key that are still to be written. There must be one."""
+        query = "SELECT min(key), max(key) FROM changes WHERE state = ?"
+        first, last = self._database.execute(query, (int(State.PENDING),)).fetchone()
+        return first, last
+
+    def keys(self, state: State, action: Action | None = None) -> Iterator[bytes]:
+        """Yield the keys in a state, in order. `action` selects among them."""
+        query = "SELECT key FROM changes WHERE state = ? AND action = coalesce(?, action) ORDER BY id"
+        return (key for (key,) in self._database.execute(query, (state, action)))
+
+    def count(self, state: State, action: Action | None = None) -> int:
+        """Return the number of keys that `keys` yields."""
+        query = "SELECT count(*) FROM changes WHERE state = ? AND action = coalesce(?, action)"
+        return int(self._database.execute(query, (state, action)).fetchone()[0])

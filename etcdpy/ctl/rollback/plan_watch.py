@@ -1,0 +1,185 @@
+"""Follows all writes after the baseline, and records them in the plan.
+
+A comparison in a transaction notices every change of a key but one: a key that was created and deleted again
+looks as if it had never existed. Only a watch shows that. It also shows what an interrupted run has written,
+and the outcome of a transaction whose response was lost.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import threading
+import time
+from collections import Counter
+from typing import TYPE_CHECKING, Final, Self
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, DeadlineExceeded, EtcdError, WatchEnded
+from etcdpy.client.retry import AUTHENTICATIONS_MAX, is_stream_interrupted, is_token_refused
+from etcdpy.client.sync_async import run_sync
+from etcdpy.ctl.streams import RETRY_SECONDS, BidirectionalStream
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from etcdpy.ctl.rollback.history import History
+    from etcdpy.ctl.rollback.plan import Change, Plan
+    from etcdpy.proto.kv_pb2 import Event
+
+# A server ignores a request for progress while the watch is behind.
+PROGRESS_INTERVAL_S: Final = 0.1
+# Before etcd 3.5.13, progress can overtake events. etcd sends those of a watch that is behind every 100 ms.
+OVERTAKEN_S: Final = 0.3
+# Long enough for the keepalive to replace the connection to a frozen member.
+SILENCE_S_MIN: Final = 30.0
+
+
+class Attempt:
+    """A transaction that is on its way, and the writes to its keys since it was put together.
+
+    Attributes:
+        first_writes: by key, the revision of the first of these writes.
+    """
+
+    def __init__(self, changes: Sequence[Change]) -> None:
+        self._mod_revisions = {change.key: change.mod_revision for change in changes}
+        self.first_writes: dict[bytes, int] = {}
+        self._matches: Counter[int] = Counter()
+
+    def record(self, event: Event, *, is_restored: bool) -> None:
+        """Record a write to any key."""
+        pair = event.kv
+        if (mod_revision := self._mod_revisions.get(pair.key)) is not None:
+            self.first_writes.setdefault(pair.key, pair.mod_revision)
+            if is_restored and (mod_revision or pair.version == 1):
+                self._matches[pair.mod_revision] += 1
+
+    def find_revision(self) -> int:
+        """Return the first revision that has all writes of this transaction, or 0."""
+        return next((one for one, count in self._matches.items() if count == len(self._mod_revisions)), 0)
+
+
+class PlanWatch:
+    """Watches in a thread during a `with` block, so that it keeps up while the user reads the preview.
+
+    Attributes:
+        lock: must be held to use the plan, `attempts` or `revision`.
+        attempts: these receive each event too.
+        revision: all writes up to this one are recorded.
+    """
+
+    def __init__(self, history: History, plan: Plan, baseline: int) -> None:
+        self.lock = threading.Condition()
+        self.attempts: list[Attempt] = []
+        self.revision = baseline
+        self._history = history
+        self._client = history.client
+        self._plan = plan
+        self._stream: BidirectionalStream | None = None
+        self._progress_revision = 0
+        self._last_event_at = 0.0
+        self._error: EtcdError | sqlite3.Error | None = None
+        self._is_closed = False
+
+    def __enter__(self) -> Self:
+        threading.Thread(target=self._run, name="rollback-watch", daemon=True).start()
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        with self.lock:
+            self._is_closed = True
+            if self._stream is not None:
+                self._stream.close()
+
+    def wait_for(self, is_recorded: Callable[[], object]) -> None:
+        """Wait for an event that is known to exist. Raises EtcdError, or the error that ended the watch."""
+        silence_s, started = max(self._client.command_timeout, SILENCE_S_MIN), time.monotonic()
+        with self.lock:
+            while not is_recorded():
+                self.check()
+                left_s = max(started, self._last_event_at) + silence_s - time.monotonic()
+                if left_s <= 0:
+                    raise DeadlineExceeded("the watch has stalled", Code.DEADLINE_EXCEEDED)
+                self.lock.wait(left_s)
+
+    def catch_up(self) -> None:
+        """Wait until the writes up to now are recorded, as far as the server shows it. Raises EtcdError.
+
+        etcd's gRPC proxy reports no progress. The writer repairs what is missed for that reason.
+        """
+        current, started = self._history.header().revision, time.monotonic()
+        with self.lock:
+            while self.revision < current:
+                self.check()
+                has_progress = self._progress_revision >= current
+                quiet_s = time.monotonic() - max(started, self._last_event_at)
+                if quiet_s >= (OVERTAKEN_S if has_progress else self._client.command_timeout):
+                    return
+                if self._stream is not None and not has_progress:
+                    self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+                self.lock.wait_for(lambda: self.revision >= current, PROGRESS_INTERVAL_S)
+
+    def check(self) -> None:
+        """Raise the error that has ended the watch, if any."""
+        if self._error is not None:
+            raise self._error
+
+    def _run(self) -> None:
+        try:
+            self._keep_watching()
+        except (EtcdError, sqlite3.Error) as error:
+            with self.lock:
+                self._error = error
+                self.lock.notify_all()
+
+    def _keep_watching(self) -> None:
+        caller, refused_tokens = self._client.caller, 0
+        while not self._is_closed:
+            token = ""
+            try:
+                token = run_sync(caller.token(caller.deadline(self._client.command_timeout)))
+                self._watch()
+            except EtcdError as error:
+                refused_tokens = refused_tokens + 1 if is_token_refused(error) else 0
+                if 0 < refused_tokens <= AUTHENTICATIONS_MAX:
+                    caller.discard_token(token)
+                    continue
+                if isinstance(error, WatchEnded) or not is_stream_interrupted(error):
+                    raise
+            time.sleep(RETRY_SECONDS)
+
+    def _watch(self) -> None:
+        """Open one stream and record its events until it ends. Raises EtcdError."""
+        selection = self._history.selection
+        request = pb.WatchCreateRequest(
+            key=selection.start, range_end=selection.end, start_revision=self.revision + 1, fragment=True
+        )
+        stream = BidirectionalStream(self._client, rpcs.WATCH)
+        try:
+            stream.send(pb.WatchRequest(create_request=request))
+            for response in stream.responses():
+                with self.lock:
+                    if self._is_closed:
+                        return
+                    self._stream = stream
+                    self._record(response)
+                    self.lock.notify_all()
+        finally:
+            stream.close()
+
+    def _record(self, response: pb.WatchResponse) -> None:
+        if response.compact_revision:
+            raise CompactedError(TEXT_COMPACTED, Code.OUT_OF_RANGE)
+        if response.canceled:
+            raise WatchEnded(response.cancel_reason or "the server has cancelled the watch")
+        for event in response.events:
+            is_restored = self._plan.record(event)
+            for attempt in self.attempts:
+                attempt.record(event, is_restored=is_restored)
+        if response.events:
+            # The next fragment may continue the last revision.
+            self.revision = response.events[-1].kv.mod_revision - response.fragment
+            self._last_event_at = time.monotonic()
+        elif not response.created:
+            self._progress_revision = response.header.revision
