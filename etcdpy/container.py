@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy import cli
-from etcdpy.text_input import BOM, decode_password, unwrap
+from etcdpy.text_input import BOM, read_password_file, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import MutableMapping, Sequence
@@ -84,26 +84,16 @@ def take_root_password(environment: MutableMapping[str, str]) -> str:
     if file:
         if password:
             raise BadVariable(f"{PASSWORD} and {PASSWORD_FILE} are both set; set only one of them")
-        password = read_password_file(file)
+        try:
+            password = read_password_file(file)
+        except ValueError as error:
+            raise BadVariable(f"{PASSWORD_FILE}: {error}") from error
     if any("\ud800" <= letter <= "\udfff" for letter in password):
         raise BadVariable(f"{PASSWORD} is not UTF-8; save the environment file in that encoding")
     if allow_none not in YES | NO | {""}:
         raise BadVariable(f"{ALLOW_NONE} is {allow_none!r}; it must be yes or no")
     if allow_none in NO and not password:
         raise BadVariable(f"{ALLOW_NONE} does not allow starting without authentication: set {PASSWORD}")
-    return password
-
-
-def read_password_file(file: str) -> str:
-    """Return the content of a file without its byte order mark and last line end. Raises BadVariable."""
-    try:
-        password = decode_password(Path(file).read_bytes())
-    except OSError as error:
-        raise BadVariable(f"{PASSWORD_FILE}: {error}") from error
-    except UnicodeDecodeError:
-        raise BadVariable(f"{PASSWORD_FILE}: {file} is not UTF-8; save it in that encoding") from None
-    if not password:
-        raise BadVariable(f"{PASSWORD_FILE}: {file} is empty")
     return password
 
 

@@ -31,9 +31,19 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
     return data.decode(wide_encoding(data) or "utf-8", errors).removeprefix(BOM)
 
 
-def decode_password(data: bytes) -> str:
-    """Return the password in a file, without the last line ends. Raises UnicodeDecodeError."""
-    return re.sub(r"\r\n?", "\n", decode_text(data)).rstrip("\n")
+def read_password_file(path: str) -> str:
+    """Return the password in a file, without the last line ends. Raises ValueError, which names the file."""
+    try:
+        with open(path, "rb") as file:
+            text = decode_text(file.read())
+    except OSError as error:
+        raise ValueError(f"{path}: {error.strerror}") from error
+    except UnicodeDecodeError:  # it would quote the password
+        raise ValueError(f"{path} is not UTF-8; save it in that encoding") from None
+    password = re.sub(r"\r\n?", "\n", text).rstrip("\n")
+    if not password:
+        raise ValueError(f"{path} is empty")
+    return password
 
 
 def text_bytes(text: str) -> bytes:

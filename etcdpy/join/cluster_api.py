@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy.client import AsyncClient, Tls, rpcs
@@ -16,7 +15,7 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.http1.listening import is_wildcard
 from etcdpy.join.decision import View
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.text_input import decode_password
+from etcdpy.text_input import read_password_file
 from etcdpy.tls.files import read_authorities, read_key_pair
 
 if TYPE_CHECKING:
@@ -189,14 +188,9 @@ def _read_password(config: Config) -> str:
     if not config.join_password_file:
         return config.join_password
     try:
-        password = decode_password(Path(config.join_password_file).read_bytes())
-    except OSError as error:
-        raise ConfigError(f"--join-password-file: {config.join_password_file}: {error.strerror}") from error
-    except UnicodeDecodeError:
-        raise ConfigError(f"--join-password-file: {config.join_password_file} is not UTF-8") from None
-    if not password:
-        raise ConfigError(f"--join-password-file: {config.join_password_file} is empty")
-    return password
+        return read_password_file(config.join_password_file)
+    except ValueError as error:
+        raise ConfigError(f"--join-password-file: {error}") from error
 
 
 def _tls(config: Config) -> Tls:
