@@ -2,11 +2,13 @@
 
 import asyncio
 import json
+import threading
 
 from etcdpy import embed
 from etcdpy.client import AsyncClient, rpcs
 from etcdpy.cluster.urls import Url
 from etcdpy.config.settings import Config
+from etcdpy.console.findings import EXAMINATIONS_MAX, Findings
 from etcdpy.http1.client import HttpClient
 from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
@@ -45,3 +47,24 @@ def test_a_member_examines_itself_without_its_advertised_url(tmp_path):
             await server.stop()
 
     run(scenario())
+
+
+def test_a_hundred_viewers_all_get_a_report_from_few_threads():
+    running, most = set(), []
+    pairs = threading.Barrier(EXAMINATIONS_MAX, timeout=30)
+
+    class Counted(Findings):
+        def _examine(self, loop, token):
+            running.add(token)
+            pairs.wait()
+            most.append(len(running))
+            running.remove(token)
+            return {"token": token}
+
+    async def scenario():
+        findings = Counted(None, None, list)
+        tokens = [f"user{number % 20}" for number in range(100)]
+        assert await asyncio.gather(*map(findings.report, tokens)) == [{"token": one} for one in tokens]
+
+    run(scenario())
+    assert (len(most), max(most)) == (20, EXAMINATIONS_MAX)
