@@ -28,7 +28,8 @@ def report_text(report: Report, *, has_borders: bool) -> str:
     if report.members:
         rows = [[safe_text(cell) or "-" for cell in _cells(member)] for member in report.members]
         parts.append(table_text(list(HEADINGS), rows) if has_borders else _columns(rows))
-    parts += ["".join(_findings(report)), "".join(_unchecked(report))]
+    notes = (_paragraph(note, "    ") for note in report.notes)
+    parts += ["".join(_findings(report)), "".join(notes), "".join(_unchecked(report))]
     return "\n".join(filter(None, parts))
 
 

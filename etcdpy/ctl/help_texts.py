@@ -76,7 +76,7 @@ DOCTOR: Final = """Shows what is wrong with a cluster of etcdpy or etcd, and wha
 
 If there is no connection, it names the cause: the name, the port, TLS, a certificate or the login. Otherwise
 it examines all members: quorum, lag, learners, versions, alarms, space, history, disks, round trips,
-elections, clocks, certificates and open ports. It changes nothing, and lists what it could not check.
+elections, clocks, certificates, open ports and backup. It changes nothing, and lists what it could not check.
 
 The exit code is 0 for a healthy cluster, 1 for warnings, and 2 if the cluster fails or cannot be reached."""
 

@@ -8,7 +8,7 @@ import re
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.doctor.observations import Durations, Metrics
+from etcdpy.doctor.observations import Backup, Durations, Metrics
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -23,9 +23,10 @@ FLAGS: Final = (
 _LOG_SYNCS: Final = "etcd_disk_wal_fsync_duration_seconds"
 _COMMITS: Final = "etcd_disk_backend_commit_duration_seconds"
 _ROUND_TRIPS: Final = "etcd_network_peer_round_trip_time_seconds"
+_UNARCHIVED_AGE: Final = "etcdpy_backup_unarchived_age_seconds"
 _SERIES: Final = re.compile(
     rf"^((?:{_LOG_SYNCS}|{_COMMITS}|{_ROUND_TRIPS}|etcd_server_|etcd_debugging_mvcc_|etcd_network_active_peers"
-    r"|process_start_time_seconds|etcdpy_flags_info)\w*+)(?:\{(.*)\})? (\S+)$",
+    r"|process_start_time_seconds|etcdpy_flags_info|etcdpy_backup_)\w*+)(?:\{(.*)\})? (\S+)$",
     re.MULTILINE,
 )
 _LABEL: Final = re.compile(r'\b(\w+)="([^"]*)"')
@@ -54,6 +55,12 @@ def parse_metrics(text: str) -> Metrics:
     if "server_id" not in labels_of("etcd_server_id"):
         raise ValueError("they are not those of a member")
     peers = {one.get("To", "") for one, _ in series[f"{_ROUND_TRIPS}_sum"]}
+    backup = Backup(
+        unarchived_age_s=value(_UNARCHIVED_AGE),
+        archived_revision=int(value("etcdpy_backup_archived_revision")),
+        is_uploader=value("etcdpy_backup_uploader") > 0,
+        gaps=int(value("etcdpy_backup_gaps_total")),
+    )
     return Metrics(
         member_id=int(labels_of("etcd_server_id")["server_id"], 16),
         is_etcdpy="Python" in labels_of("etcd_server_go_version").get("server_go_version", ""),
@@ -71,6 +78,7 @@ def parse_metrics(text: str) -> Metrics:
             int(one.get("Remote", ""), 16) for one, count in series["etcd_network_active_peers"] if count > 0
         ),
         flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},
+        backup=backup if series[_UNARCHIVED_AGE] else None,
     )
 
 

@@ -36,6 +36,21 @@ class Durations:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Backup:
+    """What a member with `--backup-url` knows of the archive.
+
+    Attributes:
+        unarchived_age_s: the age of the oldest entry that it has applied and that is not archived; 0 if none.
+        gaps: how many it has closed since its start.
+    """
+
+    unarchived_age_s: float = 0.0
+    archived_revision: int = 0
+    is_uploader: bool = False
+    gaps: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Metrics:
     """The metrics that the rules use. Counters and histograms begin at the start of the member.
 
@@ -59,6 +74,7 @@ class Metrics:
     round_trips: Mapping[int, Durations] = field(default_factory=dict)
     connected_peers: frozenset[int] = frozenset()
     flags: Mapping[str, str] = field(default_factory=dict)
+    backup: Backup | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +116,7 @@ class Contact:
         applied_before: the applied index at the beginning of the examination.
         read_s: how long the quorum took to confirm a read; infinite if it did not, None if that is unknown.
         metrics_problem: why there are no metrics.
+        reports_no_leader: it has said so, although it sends neither a status nor metrics.
     """
 
     url: str
@@ -110,6 +127,7 @@ class Contact:
     read_s: float | None = None
     metrics: Metrics | None = None
     metrics_problem: str = ""
+    reports_no_leader: bool = False
     clock: ClockOffset | None = None
     port: Port | None = None
 
@@ -125,7 +143,9 @@ class Contact:
         """Whether the member knows a leader; None if it did not say."""
         if self.status is not None:
             return self.status.leader != 0
-        return None if self.metrics is None else self.metrics.has_leader
+        if self.metrics is not None:
+            return self.metrics.has_leader
+        return False if self.reports_no_leader else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,6 +189,11 @@ class Member:
     def metrics(self) -> Metrics | None:
         """The member's metrics, if it has sent them."""
         return None if self.contact is None else self.contact.metrics
+
+    @property
+    def backup(self) -> Backup | None:
+        """The state of the backup, if the member has sent metrics and archives."""
+        return None if self.metrics is None else self.metrics.backup
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -65,12 +65,16 @@ class Report:
         title, summary: the verdict in a few words, and the state of the quorum in sentences.
         failures_survived: how many more voting members may fail; None if that is unknown or there is no
             quorum.
+        notes: facts that need no action.
+        unarchived_age_s: the age of the oldest change that is not in the backup; None without a known backup.
     """
 
     level: Level
     title: str
     summary: str
     failures_survived: int | None
+    notes: tuple[str, ...]
+    unarchived_age_s: int | None
     members: tuple[MemberRow, ...]
     findings: tuple[Finding, ...]
     unchecked: tuple[Unchecked, ...]
@@ -83,6 +87,8 @@ def report_json(report: Report) -> dict[str, object]:
         "title": report.title,
         "summary": safe_text(report.summary),
         "failures_survived": report.failures_survived,
+        "notes": [safe_text(note) for note in report.notes],
+        "unarchived_age_seconds": report.unarchived_age_s,
         "members": [_safe_fields(asdict(row)) for row in report.members],
         "findings": [_finding_json(finding) for finding in report.findings],
         "unchecked": [_safe_fields(asdict(one)) for one in report.unchecked],

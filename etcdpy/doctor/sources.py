@@ -16,6 +16,7 @@ from etcdpy.client.errors import (
     TEXT_PERMISSION_DENIED,
     TEXT_USER_EMPTY,
     EtcdError,
+    NoLeader,
     error_from_rpc,
 )
 from etcdpy.client.settings import Endpoint
@@ -173,7 +174,18 @@ class RemoteSource:
                 contact = replace(contact, metrics=metrics, clock=page.clock)
             else:
                 contact = replace(contact, metrics_problem="the endpoint leads to several members")
+        if contact.has_leader is None:
+            contact = replace(contact, reports_no_leader=self._reports_no_leader())
         return replace(contact, port=self._port(contact)) if self._dialer.is_secure else contact
+
+    def _reports_no_leader(self) -> bool:
+        """Make a call that requires a leader. A member checks that before the login, which needs a quorum."""
+        caller = self._caller.with_metadata(self._caller.metadata(require_leader=True))
+        try:
+            run_sync(caller.call(rpcs.STATUS, pb.StatusRequest(), timeout=self._timeout_s, repeatable=False))
+        except EtcdError as error:
+            return isinstance(error, NoLeader)
+        return False
 
     def _command_line(self) -> dict[str, str]:
         try:

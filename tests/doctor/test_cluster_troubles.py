@@ -47,6 +47,15 @@ def lost_quorum(stage, *flags):
     return leader.endpoint, *IMPATIENT, *flags
 
 
+def no_quorum_and_no_metrics(stage):
+    """The client port serves no HTTP, so only a refusal can tell that there is no leader."""
+    server = stage.server(f"--listen-client-http-urls=http://127.0.0.1:{free_ports(1)[0]}")
+    enable_auth(stage.client(server))
+    root = stage.client(server, user="root", password=PASSWORD)
+    root.member_add([f"http://127.0.0.1:{free_ports(1)[0]}"])
+    return server.endpoint, *IMPATIENT, f"--user=root:{PASSWORD}"
+
+
 def delay_member(cluster, member, delay_s):
     """Delay the connections from and to a member, or end them."""
     member_id = cluster.id_of(member)
@@ -209,6 +218,7 @@ TROUBLES = [
     trouble(
         "no-quorum", lambda s: lost_quorum(s, f"--user=root:{PASSWORD}"), slow, name="no quorum to log in"
     ),
+    trouble("no-quorum", no_quorum_and_no_metrics, slow, name="no quorum, login or metrics"),
     trouble("no-leader", no_peer_network, slow),
     trouble("cut-off-member", cut_off_member, slow),
     trouble("lagging-member", lagging_member, slow),

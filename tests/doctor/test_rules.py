@@ -11,6 +11,7 @@ from etcdpy.doctor.causes import Cause, Failure
 from etcdpy.doctor.gathering import may_receive_token
 from etcdpy.doctor.metrics import parse_command_line, parse_metrics
 from etcdpy.doctor.observations import (
+    Backup,
     Certificate,
     ClockOffset,
     Contact,
@@ -181,6 +182,49 @@ def test_a_learner_is_no_part_of_the_quorum():
 def test_the_remedy_for_an_unstarted_learner_has_a_command_that_can_be_copied():
     found = report(member(1), replace(member(3, is_learner=True), contact=None))
     assert "      etcdpyctl member remove 3" in report_text(found, has_borders=False).splitlines()
+
+
+def archiving(number, age_s=0.0, changes=None, **backup):
+    backup = Backup(unarchived_age_s=age_s, archived_revision=4990, **backup)
+    return member(number, metrics={"backup": backup}, **changes or {})
+
+
+def test_the_best_informed_member_tells_the_age_of_the_backup():
+    found = report(archiving(1, 3.2, is_uploader=True), archiving(2, 90), member(3))
+    assert (found.level, report_json(found)["unarchived_age_seconds"]) == (Level.HEALTHY, 3)
+    assert "not archived is 3s old." in report_text(found, has_borders=False)
+    assert found.notes[0].endswith("Uploads come from m1.")
+    assert report(archiving(1)).notes == ("The backup reaches revision 4990; no change is waiting.",)
+    assert (report(member(1)).notes, report(member(1)).unarchived_age_s) == ((), None)
+    assert codes(archiving(1, 60)) == ""
+    assert codes(archiving(1, gaps=1)) == "backup-gap"
+    (finding,) = report(archiving(1, 200), archiving(2, 125), member(3)).findings
+    assert (finding.code, finding.text) == (
+        "backup-lags",
+        "The changes of the last 2m5s are not in the backup.",
+    )
+
+
+def test_a_member_that_receives_nothing_does_not_vouch_for_the_backup():
+    cut_off = archiving(3, changes={"status": {"leader": 0}, "contact": NO_READ})
+    assert codes(archiving(1, 200), member(2), cut_off) == "cut-off-member backup-lags"
+    assert codes(member(1), member(2), cut_off) == "cut-off-member backup-stopped"
+    assert report(member(1), member(2), cut_off).unarchived_age_s is None
+
+
+def test_a_learner_for_backup_is_neither_promoted_nor_removed():
+    learner = archiving(3, changes={"contact": {"read_s": None}, "is_learner": True})
+    old = member(1, status={"version": "3.6.18"}, metrics={"connected_peers": frozenset()})
+    found = report(old, learner)
+    assert found.findings == ()
+    assert all(word in found.notes[1] for word in ("m3 is a learner", "--max-learners", "--cluster"))
+    assert codes(archiving(1), learner) == "learner"
+
+    down = replace(silent(3, Cause.CLOSED_PORT), is_learner=True)
+    assert codes(old, down) == "dead-member learner"
+    found = report(old, replace(down, name="etcd-backup"))
+    assert [one.code for one in found.findings] == ["dead-member", "backup-stopped"]
+    assert not any(word in report_text(found, has_borders=False).lower() for word in ("promote", "remove"))
 
 
 def test_members_without_a_quorum():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.doctor.report import Finding, Level, MemberRow, Report, Unchecked
-from etcdpy.doctor.rules import availability, data, security, timing
+from etcdpy.doctor.rules import availability, backup, data, security, timing
 from etcdpy.doctor.rules.quorum import Quorum, find_quorum
 
 if TYPE_CHECKING:
@@ -20,6 +20,7 @@ RULES: Final = (
     data.check_hashes,
     availability.check_members,
     availability.check_learners,
+    backup.check_backup,
     availability.check_versions,
     data.check_sizes,
     data.check_history,
@@ -54,6 +55,8 @@ def judge(seen: Observations) -> Report:
         title=_title(findings),
         summary=_summary(seen, quorum),
         failures_survived=quorum.spare if quorum.is_confirmed else None,
+        notes=tuple(backup.describe_backup(seen)),
+        unarchived_age_s=backup.unarchived_age_s(seen),
         members=tuple(_row(member, quorum) for member in seen.members),
         findings=tuple(findings),
         unchecked=tuple(one for one in results if isinstance(one, Unchecked)),

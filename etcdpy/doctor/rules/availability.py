@@ -6,6 +6,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.doctor.report import Finding, Level, Unchecked
+from etcdpy.doctor.rules.backup import is_backup_learner
 from etcdpy.doctor.rules.quorum import State, entries_behind, find_quorum, state_of
 
 if TYPE_CHECKING:
@@ -96,7 +97,7 @@ def check_members(seen: Observations) -> Iterator[Finding | Unchecked]:
                 )
             continue
         if contact.failure is not None:
-            yield _without_connection(member, state, is_sure=any(one.metrics for one in seen.members))
+            yield _without_connection(member, state, seen)
         elif state is State.CUT_OFF:
             text = "responds to clients, but has no contact with the leader."
             yield _warning(member, "cut-off-member", text, f"Check {_PEER_NETWORK}. Its log has the errors.")
@@ -111,15 +112,16 @@ def check_members(seen: Observations) -> Iterator[Finding | Unchecked]:
             yield Unchecked("alarms, size, history and version", contact.refusal, member.label)
 
 
-def _without_connection(member: Member, state: State, *, is_sure: bool) -> Finding:
-    """`is_sure` says whether the metrics of other members confirm the state."""
+def _without_connection(member: Member, state: State, seen: Observations) -> Finding:
     assert member.contact is not None
     url, failure = member.contact.url, member.contact.failure
     assert failure is not None
     if state is State.DOWN:
-        doubt = "" if is_sure else ", or cannot be reached from here"
+        doubt = "" if any(one.metrics for one in seen.members) else ", or cannot be reached from here"
         code, text = "dead-member", f"{member.label} ({member.id:x}) is down{doubt}. {url}: {failure.text}."
-        remedy = f"{failure.remedy} If it is lost for good, remove it and add a new member."
+        remedy = failure.remedy
+        if not is_backup_learner(member, seen):
+            remedy += " If it is lost for good, remove it and add a new member."
     else:
         code, text = "unreachable-member", f"{member.label} runs, but {url} fails: {failure.text}."
         remedy = f"{failure.remedy} If it has another address from here, add that to --endpoints."
@@ -127,9 +129,9 @@ def _without_connection(member: Member, state: State, *, is_sure: bool) -> Findi
 
 
 def check_learners(seen: Observations) -> Iterator[Finding]:
-    """Report each learner. It is meant to be promoted as soon as it has caught up."""
+    """Report each learner. Unless it is there for backup, it is meant to be promoted once it catches up."""
     for member in seen.members:
-        if member.is_learner:
+        if member.is_learner and not is_backup_learner(member, seen):
             state = state_of(member, seen)
             if state is State.WORKS:
                 text = "is a learner that has caught up, but does not vote."
@@ -145,7 +147,7 @@ def check_versions(seen: Observations) -> Iterator[Finding]:
     """Report different minor versions. etcdpy has the version of the API that it implements."""
     by_version: defaultdict[str, list[str]] = defaultdict(list)
     for member in seen.members:
-        if member.status is not None:
+        if member.status is not None and not is_backup_learner(member, seen):
             by_version[".".join(member.status.version.split(".")[:2])].append(member.label)
     if len(by_version) > 1:
         groups = "; ".join(

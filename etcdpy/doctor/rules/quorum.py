@@ -67,8 +67,8 @@ def _is_confirmed(seen: Observations) -> bool | None:
     reads = [contact.read_s for contact in contacts if contact.read_s is not None]
     if reads:
         return min(reads) < math.inf
-    # A login needs a quorum. Without one, only the metrics tell that there is no leader.
-    leaders = [contact.has_leader for contact in contacts if contact.has_leader is not None]
+    # A login needs a quorum. Without one, there is no status, and without metrics not even a member's id.
+    leaders = [one.has_leader for one in contacts or seen.endpoints if one.has_leader is not None]
     return False if leaders and not any(leaders) else None
 
 

@@ -12,6 +12,8 @@ export function summary(report, cluster, disarm) {
   return [
     element("h1", {class: `health ${CLASSES[report.status]}`}, report.title),
     element("p", {}, report.summary),
+    // The age of the backup changes with each refresh, which screen readers should not announce.
+    report.notes.map((note) => element("p", {"aria-live": "off"}, note)),
     report.findings.map((finding) => notice(finding, cluster, disarm)),
     report.unchecked.map(({check, member, reason}) =>
       element("p", {class: "unchecked"}, `Not checked: ${check}${member && ` of ${member}`}, because ${reason}.`),

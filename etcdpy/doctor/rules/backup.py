@@ -1,0 +1,96 @@
+"""Rules about continuous backup, and about the learner that archives a cluster whose voters do not."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.doctor.report import Finding, Level
+from etcdpy.doctor.rules.quorum import State, state_of
+from etcdpy.durations import duration_text
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.doctor.observations import Backup, Member, Observations
+
+# The limit of the alert EtcdBackupLags. Another member has taken over by then.
+UNARCHIVED_AGE_S_MAX: Final = 60
+
+
+def is_backup_learner(member: Member, seen: Observations) -> bool:
+    """Return whether a learner archives for voters that do not. Without its metrics, its name decides."""
+    if not member.is_learner or any(one.backup for one in seen.members if not one.is_learner):
+        return False
+    return "backup" in member.name.lower() if member.metrics is None else member.backup is not None
+
+
+def unarchived_age_s(seen: Observations) -> int | None:
+    """Return the age of the oldest change that is not archived; None if no member that keeps up archives."""
+    return min((round(backup.unarchived_age_s) for _, backup in _current_backups(seen)), default=None)
+
+
+def check_backup(seen: Observations) -> Iterator[Finding]:
+    """Report an archive that is behind, that no member continues, or that has a gap."""
+    current, age_s = _current_backups(seen), unarchived_age_s(seen)
+    if age_s is not None and age_s > UNARCHIVED_AGE_S_MAX:
+        yield Finding(
+            Level.WARNING,
+            "backup-lags",
+            f"The changes of the last {duration_text(age_s)} are not in the backup.",
+            "Check the store of --backup-url: its network, its free space and the credentials. The log line "
+            "`backup failed` has the error. The members then upload what is missing.",
+            tuple(member.id for member, _ in current),
+        )
+    archivers = [one for one in seen.members if one.backup or is_backup_learner(one, seen)]
+    if archivers and not any(state_of(one, seen) in (State.WORKS, State.UNREACHABLE) for one in archivers):
+        yield Finding(
+            Level.WARNING,
+            "backup-stopped",
+            f"New changes are not archived, because they do not reach {_labels(archivers)}.",
+            "Bring the member back. The archive then continues, after a long absence behind a gap.",
+            tuple(member.id for member in archivers),
+        )
+    for member in seen.members:
+        if member.backup is not None and (gaps := member.backup.gaps):
+            yield Finding(
+                Level.WARNING,
+                "backup-gap",
+                f"Since its start, {member.label} has closed {gaps} gap{'s' * (gaps > 1)} in the backup.",
+                "Moments in a gap cannot be restored; all others can. `etcdpyutl backup list URL` shows the "
+                "gaps and their causes. This finding ends when the member restarts.",
+                (member.id,),
+            )
+
+
+def describe_backup(seen: Observations) -> Iterator[str]:
+    """Yield sentences about the state of the archive, and about what a learner for it costs."""
+    current, age_s = _current_backups(seen), unarchived_age_s(seen)
+    if age_s is not None:
+        revision = max(backup.archived_revision for _, backup in current)
+        reach = f"The backup reaches revision {revision}" if revision else "The backup has no base yet"
+        if any(backup.unarchived_age_s == 0 for _, backup in current):
+            state = f"{reach}; no change is waiting."
+        else:
+            state = f"{reach}; the oldest change that is not archived is {duration_text(age_s)} old."
+        uploaders = [member for member, backup in current if backup.is_uploader]
+        yield f"{state} Uploads come from {_labels(uploaders)}." if uploaders else state
+    for member in seen.members:
+        if is_backup_learner(member, seen):
+            yield (
+                f"{member.label} is a learner for the backup, and should stay one. It counts towards "
+                "--max-learners, which is 1 by default, so no other member can join as a learner. Commands "
+                "with --cluster that learners refuse, such as `endpoint health` and `defrag`, fail on it."
+            )
+
+
+def _current_backups(seen: Observations) -> list[tuple[Member, Backup]]:
+    """Return the archiving members that receive the changes. The others see nothing to archive."""
+    return [
+        (member, member.backup)
+        for member in seen.members
+        if member.backup is not None and state_of(member, seen) in (State.WORKS, State.UNREACHABLE)
+    ]
+
+
+def _labels(members: list[Member]) -> str:
+    return ", ".join(member.label for member in members)
