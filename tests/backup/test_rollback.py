@@ -16,6 +16,7 @@ from etcdpy.client.errors import Code, DeadlineExceeded, NoSpace
 from etcdpy.client.keys import prefix
 from etcdpy.client.settings import Settings
 from etcdpy.commandline.parser import parse
+from etcdpy.ctl import streams
 from etcdpy.ctl.main import ROOT
 from etcdpy.ctl.rollback import command, plan_watch, writer
 from etcdpy.ctl.rollback.history import History, Selection
@@ -25,6 +26,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.backup.rolling_back import QUICK, Scene
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.programs import built_kind, clean_environment
+from tests.support.quorum import MixedCluster
 from tests.support.server import Server
 
 pytestmark = pytest.mark.cluster
@@ -267,20 +269,20 @@ def test_an_interrupted_run_continues_with_its_command(scene, cause):
 
 def test_a_broken_watch_continues(scene, monkeypatch):
     then, change, expected = every_kind_of_change(scene)
-    streams, stream_class = [], plan_watch.BidirectionalStream
+    opened, stream_class = [], plan_watch.BidirectionalStream
     monkeypatch.setattr(
-        plan_watch, "BidirectionalStream", lambda *both: streams.append(stream_class(*both)) or streams[-1]
+        plan_watch, "BidirectionalStream", lambda *both: opened.append(stream_class(*both)) or opened[-1]
     )
 
     def break_watch(send):
-        streams[0].close()
+        opened[0].close()
         change()
         return send()
 
     scene.on_write = [lambda send: send(), break_watch]
     scene.put({f"a{number}": "bad" for number in range(OPERATIONS)})
     assert scene.json(then, "--yes")["keys"]["modified"] == MODIFIED["modified"]
-    assert (scene.keys, len(streams)) == (expected, 2)
+    assert (scene.keys, len(opened)) == (expected, 2)
 
 
 def test_compactions(scene, monkeypatch):
@@ -434,3 +436,20 @@ def test_a_large_rollback_that_is_killed_needs_little_memory(request, kind, coun
         assert int(lines[-1]) < 150 << 10
         found = client.call(rpcs.RANGE, pb.RangeRequest(key=b"/", range_end=b"0", limit=1))
         assert (found.count, found.kvs[0].key, found.kvs[0].value) == (count - 1, b"/\xfe%07d" % 1, value)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["candidate", "reference"])
+def test_the_leader_is_killed_during_a_rollback(request, kind, tmp_path, capfd, monkeypatch):
+    kinds = [request.getfixturevalue(kind)] * 3
+    with MixedCluster(tmp_path, kinds, ("--unsafe-no-fsync", f"--max-txn-ops={OPERATIONS}")) as cluster:
+        leader, followers = cluster.leader(), cluster.followers()
+        with Client(followers[0].endpoint, timeout=30) as client:
+            endpoints = ",".join(member.endpoint for member in (leader, *followers))
+            scene = Scene(endpoints, client, "/app/", capfd, monkeypatch)
+            monkeypatch.setattr(writer, "RETRY_SECONDS", streams.RETRY_SECONDS)
+            then = scene.put(TWELVE)
+            scene.clear()
+            scene.on_write = [lambda send: send(), lambda send: (cluster.kill(leader), send())[1]]
+            assert scene.json(then, "--yes", "--command-timeout=5s")["keys"] == {"created": list(TWELVE)}
+            assert [pair.version for pair in client.get(prefix("/app/"))] == [1] * 12

@@ -155,13 +155,12 @@ def _write(writer: Writer, watch: PlanWatch, report: Report, transactions: int) 
     """Write the plan and print the result. Raises CommandError, with the command that continues."""
     failure: CommandError | None = None
     rest = f"The rollback is incomplete. Continue with:\n  {report.command}"
-    with watch.lock:
-        pending = report.plan.count(State.PENDING)
+    pending = _count_pending(watch, report)
     try:
         with _deferred_signals() as signals, Progress("Writing", pending, in_bytes=False) as progress:
             while (written := writer.write_next()) is not None:
                 progress.advance(written)
-                if signals:
+                if signals and _count_pending(watch, report):
                     writer.settle_lost_responses()
                     failure = CommandError(f"interrupted. {rest}", EXIT_INTERRUPTED)
                     break
@@ -177,6 +176,11 @@ def _write(writer: Writer, watch: PlanWatch, report: Report, transactions: int) 
         report.show_result("incomplete" if failure else "done", transactions, writer.revisions)
     if failure is not None:
         raise failure
+
+
+def _count_pending(watch: PlanWatch, report: Report) -> int:
+    with watch.lock:
+        return report.plan.count(State.PENDING)
 
 
 @contextmanager
