@@ -65,6 +65,8 @@ if TYPE_CHECKING:
     from etcdpy.client.lease import TimeToLive as TimeToLive
     from etcdpy.client.lock import AsyncLock as AsyncLock
     from etcdpy.client.lock import Lock as Lock
+    from etcdpy.client.queue_item import AsyncQueueItem as AsyncQueueItem
+    from etcdpy.client.queue_item import QueueItem as QueueItem
     from etcdpy.client.results import Batch as Batch
     from etcdpy.client.results import DeleteResult as DeleteResult
     from etcdpy.client.results import Event as Event
@@ -73,6 +75,8 @@ if TYPE_CHECKING:
     from etcdpy.client.results import KeyValue as KeyValue
     from etcdpy.client.results import PutResult as PutResult
     from etcdpy.client.results import TxnResult as TxnResult
+    from etcdpy.client.semaphore import AsyncSemaphore as AsyncSemaphore
+    from etcdpy.client.semaphore import Semaphore as Semaphore
     from etcdpy.client.settings import BadEndpoint as BadEndpoint
     from etcdpy.client.settings import Settings as Settings
     from etcdpy.client.settings import Tls as Tls
@@ -88,6 +92,8 @@ if TYPE_CHECKING:
     from etcdpy.client.view_snapshot import ViewSnapshot as ViewSnapshot
     from etcdpy.client.watch import AsyncWatch as AsyncWatch
     from etcdpy.client.watch import Watch as Watch
+    from etcdpy.client.work_queue import AsyncWorkQueue as AsyncWorkQueue
+    from etcdpy.client.work_queue import WorkQueue as WorkQueue
 
 _NAMES: Final = {
     "auth": "AuthStatus Permission",
@@ -104,6 +110,8 @@ _NAMES: Final = {
     "keys": "KeyRange between from_key prefix",
     "lease": "AsyncLease Lease TimeToLive",
     "lock": "AsyncLock Lock",
+    "queue_item": "AsyncQueueItem QueueItem",
+    "semaphore": "AsyncSemaphore Semaphore",
     "settings": "BadEndpoint Settings Tls",
     "srv": "srv_endpoints",
     "transaction": "AsyncTransaction Transaction",
@@ -112,6 +120,7 @@ _NAMES: Final = {
     "view_changes": "AsyncChanges Change ChangeSet Changes",
     "view_snapshot": "ViewSnapshot",
     "watch": "AsyncWatch Watch",
+    "work_queue": "AsyncWorkQueue WorkQueue",
 }
 # Submodules that are part of the public API.
 _MODULES: Final = ("compare", "op")

@@ -13,12 +13,12 @@ from etcdpy.client.election import AsyncElection, Election
 from etcdpy.client.kv import KvCalls
 from etcdpy.client.lease_stream import LeaseStream
 from etcdpy.client.lock import AsyncLock, Lock
-from etcdpy.client.lock_queue import QueueCalls
 from etcdpy.client.settings import DEFAULT_ENDPOINT, Settings, Tls, parse_endpoints
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync
 from etcdpy.client.sync_transport import SyncTransport
 from etcdpy.client.transaction import ATTEMPTS_MAX, AsyncTransaction, Transaction, conflict
 from etcdpy.client.view_calls import AsyncViewCalls, SyncViewCalls
+from etcdpy.client.waiting_line import LineCalls
 from etcdpy.client.watch_stream import WatchStream
 
 if TYPE_CHECKING:
@@ -28,13 +28,15 @@ if TYPE_CHECKING:
 
     from etcdpy.client.keys import Key
     from etcdpy.client.lease import AsyncLease, Lease
+    from etcdpy.client.semaphore import AsyncSemaphore, Semaphore
+    from etcdpy.client.work_queue import AsyncWorkQueue, WorkQueue
 
 T = TypeVar("T")
 LOCK_TTL_S: Final = 15
 _TIMEOUT_S: Final = 10.0
 
 
-class AllCalls(KvCalls, QueueCalls, AuthCalls, ClusterCalls):
+class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
     """All API groups on one `Caller`."""
 
     @classmethod
@@ -118,6 +120,31 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
         """Return an election with this name; `ttl` and `lease` are as for `lock`. No request is sent yet."""
         return Election(self, name, ttl, lease)
 
+    def semaphore(
+        self, name: Key, limit: int, *, ttl: int = LOCK_TTL_S, lease: Lease | None = None
+    ) -> Semaphore:
+        """Return a semaphore with this name, of which the object can hold one permit. No request is sent yet.
+
+        Args:
+            limit: the highest number of holders. If clients disagree, each holder's limit is respected.
+            ttl: seconds after which others can have the permit if this client has died.
+            lease: hold the permit with this lease; a lease can hold several permits.
+        """
+        from etcdpy.client.semaphore import Semaphore
+
+        return Semaphore(self, name, limit, ttl, lease)
+
+    def queue(self, name: Key, *, ttl: int = LOCK_TTL_S, lease: Lease | None = None) -> WorkQueue:
+        """Return the work queue with this name, shared by all clients. No request is sent yet.
+
+        Args:
+            ttl: seconds after which an item returns to the queue if its worker has died.
+            lease: hold all items with this lease, which saves two writes for each.
+        """
+        from etcdpy.client.work_queue import WorkQueue
+
+        return WorkQueue(self, name, ttl, lease)
+
     def transact(self, body: Callable[[Transaction], T]) -> T:
         """Run a function that reads and writes keys; run it again if the keys were changed meanwhile.
 
@@ -192,6 +219,31 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
     def election(self, name: Key, *, ttl: int = LOCK_TTL_S, lease: AsyncLease | None = None) -> AsyncElection:
         """Return an election with this name; `ttl` and `lease` are as for `lock`. No request is sent yet."""
         return AsyncElection(self, name, ttl, lease)
+
+    def semaphore(
+        self, name: Key, limit: int, *, ttl: int = LOCK_TTL_S, lease: AsyncLease | None = None
+    ) -> AsyncSemaphore:
+        """Return a semaphore with this name, of which the object can hold one permit. No request is sent yet.
+
+        Args:
+            limit: the highest number of holders. If clients disagree, each holder's limit is respected.
+            ttl: seconds after which others can have the permit if this client has died.
+            lease: hold the permit with this lease; a lease can hold several permits.
+        """
+        from etcdpy.client.semaphore import AsyncSemaphore
+
+        return AsyncSemaphore(self, name, limit, ttl, lease)
+
+    def queue(self, name: Key, *, ttl: int = LOCK_TTL_S, lease: AsyncLease | None = None) -> AsyncWorkQueue:
+        """Return the work queue with this name, shared by all clients. No request is sent yet.
+
+        Args:
+            ttl: seconds after which an item returns to the queue if its worker has died.
+            lease: hold all items with this lease, which saves two writes for each.
+        """
+        from etcdpy.client.work_queue import AsyncWorkQueue
+
+        return AsyncWorkQueue(self, name, ttl, lease)
 
     async def transact(self, body: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
         """Run a function that reads and writes keys; run it again if the keys were changed meanwhile.

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections import deque
+from contextlib import aclosing
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from etcdpy.client import op
@@ -11,11 +14,11 @@ from etcdpy.client.lock_queue import QueueEntry
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async, sync_or_async_iterator
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncGenerator, AsyncIterator
     from types import TracebackType
     from typing import Self
 
-    from etcdpy.client.results import Batch, KeyValue
+    from etcdpy.client.results import Event, Header, KeyValue
 
 
 class BaseElection(QueueEntry):
@@ -28,7 +31,7 @@ class BaseElection(QueueEntry):
         Args:
             value: published to the other clients while this one leads, for example its address.
         """
-        return await self._acquire(as_bytes(value), self._client._caller.deadline(timeout))
+        return await self._acquire(as_bytes(value), timeout)
 
     @sync_or_async
     async def proclaim(self, value: str | bytes) -> None:
@@ -56,27 +59,40 @@ class BaseElection(QueueEntry):
 
         A leader is skipped if the next one took over in the same revision.
         """
+        async with aclosing(self._observe()) as leaders:
+            async for _, leader in leaders:
+                yield leader
+
+    async def _observe(self) -> AsyncGenerator[tuple[Header, KeyValue]]:
+        """Iterate over the leaders, each with a header that has the revision at which it was seen."""
         last_revision = 0
         while True:
             found = await self._client._run(op.get(prefix(self._prefix)))
             candidates = {kv.key: kv for kv in found.kvs}
-            watch = await self._client._watch(prefix(self._prefix), start_revision=found.header.revision + 1)
+            header = found.header
+            pending: deque[Event] = deque()
+            watch = await self._client._watch(prefix(self._prefix), start_revision=header.revision + 1)
             try:
                 while True:
                     leader = min(candidates.values(), key=lambda kv: kv.create_revision, default=None)
                     if leader is not None and leader.mod_revision != last_revision:
                         last_revision = leader.mod_revision
-                        yield leader
-                    _apply(await watch._next_batch(None), candidates)
+                        yield header, leader
+                    while not pending:
+                        pending.extend((await watch._next_batch(None)).events)
+                    header = replace(header, revision=pending[0].revision)
+                    _apply_revision(pending, candidates)
             except CompactedError:
                 continue  # read the candidates again
             finally:
                 watch._cancel()
 
 
-def _apply(batch: Batch, candidates: dict[bytes, KeyValue]) -> None:
-    """Update the candidates with the events of a batch."""
-    for event in batch.events:
+def _apply_revision(events: deque[Event], candidates: dict[bytes, KeyValue]) -> None:
+    """Remove the events of the first revision, and update the candidates with them."""
+    revision = events[0].revision
+    while events and events[0].revision == revision:
+        event = events.popleft()
         if event.type == "delete":
             candidates.pop(event.key, None)
         else:

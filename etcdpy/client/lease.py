@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import grpc
 
 from etcdpy.client import lease_stream, rpcs
 from etcdpy.client.base import Calls
 from etcdpy.client.errors import Cancelled, ForkError, LeaseNotFound
-from etcdpy.client.lease_stream import TEXT_NOT_FOUND, WAIT_S_MAX, LeaseHandle, LeaseStream
+from etcdpy.client.lease_stream import RENEWALS_PER_TTL, TEXT_NOT_FOUND, WAIT_S_MAX, LeaseHandle, LeaseStream
 from etcdpy.client.op import SupportsLease, lease_id
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async, sync_or_async_resource
 from etcdpy.proto import rpc_pb2 as pb
@@ -20,6 +20,12 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from types import TracebackType
     from typing import Self
+
+# A receipt outlives its write by at least 90 s, which is more than the attempts at five members take.
+RECEIPT_TTL_S: Final = 120
+RECEIPT_USE_S: Final = 30
+# A server deletes all keys of an expired lease in one transaction.
+RECEIPTS_PER_LEASE: Final = 1000
 
 
 @dataclass(slots=True)
@@ -173,7 +179,20 @@ class LeaseCalls(Calls):
     async def _lease(self, ttl: int, id: int) -> Lease | AsyncLease:
         granted_at = lease_stream.clock()
         response = await self._grant(ttl, id)
+        if lease_stream.clock() - granted_at > response.TTL / RENEWALS_PER_TTL:
+            # The call has waited for the cluster, so little of the TTL would be left by our rule.
+            granted_at = lease_stream.clock()
+            response.TTL = await self._keep_alive_once(response.ID)
         return self._start_renewing(response.ID, response.TTL, granted_at)
+
+    async def _receipt_lease(self) -> int:
+        """Return the id of a lease for one key that must expire, but not within the next 90 seconds."""
+        receipts, now = self._lease_stream.receipts, lease_stream.clock()
+        receipts.uses += 1
+        if now >= receipts.usable_until or receipts.uses % RECEIPTS_PER_LEASE == 0:
+            receipts.id = (await self._grant(RECEIPT_TTL_S, 0)).ID
+            receipts.usable_until = now + RECEIPT_USE_S
+        return receipts.id
 
     async def _grant(self, ttl: int, id: int) -> pb.LeaseGrantResponse:
         response = await self._send(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl, ID=id))

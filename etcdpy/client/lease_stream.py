@@ -90,6 +90,15 @@ class LeaseHandle:
     """The client's own callbacks, called with the lock held when the renewals end for any reason."""
 
 
+@dataclass(slots=True)
+class ReceiptLease:
+    """The lease of the keys that record recent writes, so that these can be repeated. It is not renewed."""
+
+    id: int = 0
+    usable_until: float = 0.0
+    uses: int = 0
+
+
 class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]):
     """Renews all leases of a client, three times per TTL."""
 
@@ -100,6 +109,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         """Leases that are not renewed any more. They are held for the rest of their TTL."""
         self.claims: WeakValueDictionary[tuple[int, bytes], object] = WeakValueDictionary()
         """By lease id and prefix, the users of lock and election keys."""
+        self.receipts = ReceiptLease()
         self._sent_at: dict[int, deque[float]] = {}
         """By lease id, the send times of the renewals on this stream that have no response yet."""
         self._last_response_at = 0.0

@@ -27,7 +27,7 @@ class BaseLock(QueueEntry):
             LeaseNotFound, DeadlineExceeded: the lease was lost while waiting.
             NotHeld: this object, or its lease, holds or awaits the lock already.
         """
-        return await self._acquire(b"", self._client._caller.deadline(timeout))
+        return await self._acquire(b"", timeout)
 
     @sync_or_async
     async def release(self) -> None:

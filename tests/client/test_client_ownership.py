@@ -307,6 +307,36 @@ def test_failed_release_with_a_given_lease_is_repeated(client, monkeypatch):
         assert lock.revision > revision
 
 
+# Slow and failed calls.
+
+
+@pytest.mark.parametrize("failing", [rpcs.TXN, rpcs.RANGE], ids=["write", "read"])
+def test_waiter_keeps_its_place_when_a_call_times_out(client, monkeypatch, failing):
+    send, failures = client._transport.send, [Unavailable("timed out", grpc.StatusCode.DEADLINE_EXCEEDED)]
+
+    async def lose_one_response(endpoint, rpc, *arguments):
+        response = await send(endpoint, rpc, *arguments)
+        if failures and rpc is failing:
+            raise failures.pop()
+        return response
+
+    before = client.put("k", "").header.revision
+    monkeypatch.setattr(client._transport, "send", lose_one_response)
+    with client.lock("name", ttl=TTL_S) as lock:
+        assert (lock.revision, failures) == (before + 1, [])
+
+
+def test_lease_is_held_although_its_grant_has_waited_for_the_cluster(client, clock, monkeypatch):
+    send = client._transport.send
+
+    async def slow_send(*arguments):
+        clock.advance(TTL_S)
+        return await send(*arguments)
+
+    monkeypatch.setattr(client._transport, "send", slow_send)
+    assert client.lease(TTL_S).is_held
+
+
 # A frozen member. Two servers with equal contents stand for two members.
 
 

@@ -202,6 +202,24 @@ def test_leadership_passes_to_the_next_candidate(sync_client: Client) -> None:
     second.resign()
 
 
+def test_observer_that_is_behind_sees_every_proclaimed_value(
+    sync_client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    watch = sync_client._watch
+
+    def late_watch(*arguments, **options):
+        for value in ("two", "three"):  # these arrive in one response
+            election.proclaim(value)
+        return watch(*arguments, **options)
+
+    with sync_client.election("boss") as election:
+        assert election.campaign("one")
+        monkeypatch.setattr(sync_client, "_watch", late_watch)
+        leaders = election.observe()
+        assert [next(leaders).value for _ in range(2)] == [b"one", b"two"]
+        leaders.close()
+
+
 def test_async_leadership_passes_to_the_next_candidate(either_server: Etcd) -> None:
     async def scenario() -> None:
         async with AsyncClient(either_server.endpoint) as client, client.election("boss") as first:

@@ -1,0 +1,228 @@
+"""An item of a work queue as its worker sees it: waiting for it, holding it, and finishing it."""
+
+from __future__ import annotations
+
+import copy
+import os
+from typing import TYPE_CHECKING
+
+from etcdpy.client import compare, op, rpcs
+from etcdpy.client.errors import Conflict, EtcdError, NotHeld
+from etcdpy.client.queue_keys import Delivery, QueueKeys, QueueState, reads_of
+from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
+from etcdpy.client.unique_entry import UniqueEntry
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from types import TracebackType
+    from typing import Self
+
+    from etcdpy.client.compare import Compare
+    from etcdpy.client.lease import AsyncLease, Lease
+    from etcdpy.client.results import KeyValue, TxnResult
+    from etcdpy.client.waiting_line import Claim, LineCalls
+
+
+class BaseQueueItem(UniqueEntry):
+    """Common part of `QueueItem` and `AsyncQueueItem`: an item that this worker has taken from a queue.
+
+    The item is held only while its lease is held. After that it returns to the queue, and neither `done` nor
+    a transaction with `condition` succeeds.
+
+    Attributes:
+        value: as it was put.
+        id: the same in every delivery of the item, and unique in its queue.
+        deliveries: how often the item was taken, including this time.
+    """
+
+    def __init__(
+        self,
+        client: LineCalls,
+        keys: QueueKeys,
+        ttl: int,
+        lease: Lease | AsyncLease | None,
+        spare_names: list[bytes],
+    ) -> None:
+        super().__init__(client, keys.base, ttl, lease)
+        self.value = b""
+        self.id = ""
+        self.deliveries = 0
+        self._keys = keys
+        self._spare_names = spare_names
+        self._delivery: Delivery | None = None
+        self._was_done_called = False
+        self._may_be_done = False
+
+    @property
+    def key(self) -> bytes:
+        """The key that stores the item."""
+        return self._keys.items + self.id.encode()
+
+    @sync_or_async
+    async def done(
+        self,
+        then: op.KeyOperation[object] | Iterable[op.KeyOperation[object]] = (),
+        *,
+        when: Compare | Iterable[Compare] = (),
+    ) -> None:
+        """Remove the item from the queue, if this worker still holds it.
+
+        If a member fails, the request is repeated for as long as the lease is held. It is applied only once.
+
+        Args:
+            then: operations built with `op`. They are applied if and only if the item is removed.
+            when: further conditions, built with `compare`.
+
+        Raises:
+            NotHeld, LeaseNotFound, DeadlineExceeded: the item is not held any more. It is delivered again,
+                unless the error has `maybe_applied` and the request was applied.
+            Conflict: a condition in `when` is false. The item is still held.
+        """
+        await self._done(then, when)
+
+    @sync_or_async
+    async def release(self) -> None:
+        """Return the item to the front of the queue. Does nothing after `done` or another `release`."""
+        await self._release()
+
+    # Taking the item.
+
+    def _new_entry_name(self) -> bytes:
+        try:
+            return self._spare_names.pop()
+        except IndexError:
+            return super()._new_entry_name()
+
+    async def _take_turn(self, claim: Claim) -> bool:
+        """Take the next item, now that this worker is the first in the line. Wait if there is none."""
+        while True:
+            state = self._keys.state_from(await self._read(claim, self._keys.read_state()))
+            delivery = self._keys.find_returned(state) or await self._find_new(claim, state)
+            if delivery is None:
+                if claim.seconds_left == 0 or not await self._wait_for_event(
+                    claim, self._keys.watched, state.revision + 1, lambda _: True
+                ):
+                    return False
+            elif await self._take(claim, delivery):
+                return True
+
+    async def _find_new(self, claim: Claim, state: QueueState) -> Delivery | None:
+        for search in self._keys.searches(state):
+            if (delivery := self._keys.find_new(state, await self._read(claim, search))) is not None:
+                return delivery
+        return None
+
+    async def _take(self, claim: Claim, delivery: Delivery) -> bool:
+        """Become the owner of an item. Return False if the queue has changed since it was read."""
+        assert claim.lease is not None
+        self._delivery = delivery
+        txn = self._keys.take(delivery, claim.key, claim.key_exists, _token(claim), claim.lease.id)
+        done = await self._repeat(claim, lambda: self._client._send(rpcs.TXN, txn.request, repeatable=True))
+        owner, item, entry = (found.kv for found in reads_of(txn.parse(done)))
+        if owner is None or owner.value != _token(claim) or item is None:
+            claim.check_key(entry)
+            return False
+        claim.check()
+        self.value, self.id, self.deliveries = item.value, delivery.id.decode(), delivery.count
+        self._turn_revision = owner.create_revision
+        if not claim.is_write_uncertain:
+            self._spare_names.append(claim.key.removeprefix(self._prefix))
+        return True
+
+    def _condition_of(self, claim: Claim) -> Compare:
+        assert self._delivery is not None
+        return compare.mod_revision(self._keys.owner(self._delivery), "==", self._turn_revision)
+
+    # Finishing it.
+
+    async def _done(
+        self,
+        then: op.KeyOperation[object] | Iterable[op.KeyOperation[object]],
+        when: Compare | Iterable[Compare],
+    ) -> None:
+        self._was_done_called = True
+        try:
+            claim = self._held_claim()
+            owner = await self._finish(claim, then, when)
+            if owner is None or owner.create_revision != self._turn_revision:
+                await self._withdraw_quietly(claim)
+                raise NotHeld(f"the item {self.id} of {self._name!r} is not held any more")
+        except EtcdError as error:
+            if self._may_be_done and not error.maybe_applied:
+                # The error of a lost lease is shared with the other users of that lease.
+                unknown = copy.copy(error)
+                unknown.maybe_applied = True
+                raise unknown from error
+            raise
+        if owner.version == 1:
+            raise Conflict(f"a condition for finishing the item {self.id} of {self._name!r} is false")
+        self._may_be_done = False
+        await self._withdraw_quietly(claim)
+
+    async def _finish(
+        self,
+        claim: Claim,
+        then: op.KeyOperation[object] | Iterable[op.KeyOperation[object]],
+        when: Compare | Iterable[Compare],
+    ) -> KeyValue | None:
+        """Send the transaction of `done` until it has a result, and return the owner's key after it."""
+        assert self._delivery is not None
+        read = op.get(self._keys.owner(self._delivery))
+        txn = op.txn(self._condition_of(claim), [*self._keys.finish(self._delivery), read], read)
+        txn.request.MergeFrom(op.txn(when, then).request)
+
+        async def send() -> TxnResult:
+            try:
+                return await self._client._run(txn)
+            except EtcdError as error:
+                self._may_be_done |= error.maybe_applied
+                raise
+
+        return reads_of(await self._repeat(claim, send))[0].kv
+
+    async def _leave_block(self, has_failed: bool) -> None:
+        """Finish the item if its block has succeeded and has not tried that itself. Else return it."""
+        claim = self._claim
+        if claim is None:
+            return
+        try:
+            if not has_failed and not self._was_done_called and claim.pid == os.getpid():
+                await self._done((), ())
+        finally:
+            await self._withdraw_quietly(claim)
+
+    def _deletions(self, claim: Claim) -> list[op.KeyOperation[object]]:
+        deletions = super()._deletions(claim)
+        if self._delivery is not None:
+            owner = self._keys.owner(self._delivery)
+            deletions.append(op.txn(compare.value(owner, "==", _token(claim)), op.delete(owner)))
+        return deletions
+
+
+def _token(claim: Claim) -> bytes:
+    """Return the value that marks an owner's key as written for this claim."""
+    return b"%d" % claim.revision
+
+
+class QueueItem(BaseQueueItem, SyncMixin):
+    """An item of a queue. It is done at the end of its `with` block, and returns if the block raises."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        run_sync(self._leave_block(kind is not None))
+
+
+class AsyncQueueItem(BaseQueueItem, AsyncMixin):
+    """An item of a queue. It is done at the end of its `async with` block, and returns if that raises."""
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self._leave_block(kind is not None)

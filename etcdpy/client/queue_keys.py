@@ -1,0 +1,195 @@
+"""The keys of a work queue, and the transactions that change them. Sends no requests.
+
+Below `NAME.queue/` are the waiting line of the workers (see `unique_entry`) and these keys:
+
+    items/ID        an item, from its put until it is done. Ids begin with a revision and give the order.
+    cursor          an id. Every item before it is in a slot, so a search for new items begins here.
+    slots/N/item    the id of an item that was delivered. Its version counts the deliveries.
+    slots/N/owner   exists while a worker has that item; it is attached to the worker's lease.
+    added/TOKEN     the receipt of a put, which makes it safe to repeat. It expires.
+
+A slot with an item and without an owner is an item that has returned. Only the first worker in the line takes
+an item, and it leaves the line in the same transaction.
+
+A server walks over deleted keys until they are compacted. Therefore slots are reused, and no read begins
+before the cursor: taking an item costs the same after 100,000 others.
+"""
+
+from __future__ import annotations
+
+import itertools
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import compare, op
+from etcdpy.client.keys import KeyRange, prefix
+from etcdpy.client.results import GetResult
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from etcdpy.client.compare import Compare
+    from etcdpy.client.results import KeyValue, TxnResult
+
+# A search looks this many revisions ahead of the cursor before it looks at all items, because etcd counts
+# all keys in the range of a read, also of one with a limit.
+_SEARCH_REVISIONS: Final = (16, 2048)
+_REVISION_DIGITS: Final = 16
+
+
+@dataclass(slots=True)
+class QueueState:
+    """The cursor and the slots of a queue at one revision."""
+
+    revision: int
+    cursor: bytes
+    cursor_revision: int
+    delivered: dict[bytes, KeyValue]
+    """By slot, its key `item`."""
+    owned: set[bytes]
+    """The slots that have an owner."""
+
+
+@dataclass(slots=True)
+class Delivery:
+    """An item that a worker is about to take, and the conditions under which it is still the next one."""
+
+    id: bytes
+    slot: bytes
+    count: int
+    conditions: list[Compare]
+
+
+class QueueKeys:
+    """Builds the operations on the keys of one queue."""
+
+    def __init__(self, base: bytes) -> None:
+        self.base = base
+        self.cursor = base + b"cursor"
+        self.items = base + b"items/"
+        self._slots = base + b"slots/"
+
+    # Producers.
+
+    def add(
+        self, values: Sequence[bytes], revision: int, token: bytes, lease: int
+    ) -> op.KeyOperation[TxnResult]:
+        """Return a transaction that adds items once, however often it is sent while the lease lives.
+
+        Args:
+            revision: read after the put has begun, so it is higher than the ids of all earlier puts.
+        """
+        ids = [b"%016x-%s-%02x" % (revision, token, number) for number in range(len(values))]
+        receipt = self.base + b"added/" + token
+        return op.txn(
+            compare.missing(receipt),
+            [
+                op.put(receipt, b"", lease=lease),
+                *(op.put(self.items + id, value) for id, value in zip(ids, values, strict=True)),
+                # The items of a concurrent put may have been delivered already.
+                op.txn(compare.value(self.cursor, ">", ids[0]), op.put(self.cursor, ids[0])),
+            ],
+        )
+
+    # Finding the next item.
+
+    def read_state(self) -> op.KeyOperation[TxnResult]:
+        """Return the read whose result `state_from` takes."""
+        return op.txn((), [op.get(self.cursor), op.get(prefix(self._slots))])
+
+    def state_from(self, done: TxnResult) -> QueueState:
+        """Return the state that `read_state` has read."""
+        cursor, slots = reads_of(done)
+        state = QueueState(done.header.revision, b"", 0, {}, set())
+        if cursor.kv is not None:
+            state.cursor, state.cursor_revision = cursor.kv.value, cursor.kv.mod_revision
+        for kv in slots:
+            slot, _, kind = kv.key.removeprefix(self._slots).partition(b"/")
+            if kind == b"item":
+                state.delivered[slot] = kv
+            else:
+                state.owned.add(slot)
+        return state
+
+    def find_returned(self, state: QueueState) -> Delivery | None:
+        """Return the oldest item that was delivered and has no owner any more."""
+        returned = [(kv.value, slot, kv) for slot, kv in state.delivered.items() if slot not in state.owned]
+        if not returned:
+            return None
+        id, slot, kv = min(returned, key=lambda one: one[0])
+        return Delivery(id, slot, kv.version + 1, [compare.mod_revision(kv.key, "==", kv.mod_revision)])
+
+    def searches(self, state: QueueState) -> Iterator[op.KeyOperation[GetResult]]:
+        """Yield reads of growing ranges. The first result in which `find_new` finds an item is right."""
+        start = self.items + state.cursor
+        limit = 1 + sum(kv.value >= state.cursor for kv in state.delivered.values())
+        for span in _SEARCH_REVISIONS if state.cursor else ():
+            end = int(state.cursor[:_REVISION_DIGITS], 16) + span
+            if end < state.revision:
+                yield op.get(KeyRange(start, b"%s%016x" % (self.items, end)), limit=limit, keys_only=True)
+        yield op.get(KeyRange(start, prefix(self.items).end), limit=limit, keys_only=True)
+
+    def find_new(self, state: QueueState, found: GetResult) -> Delivery | None:
+        """Return the first item in the result of a search that was never delivered."""
+        delivered = {kv.value for kv in state.delivered.values()}
+        ids = (kv.key.removeprefix(self.items) for kv in found)
+        id = next((one for one in ids if one not in delivered), None)
+        if id is None:
+            return None
+        slots = (b"%d" % number for number in itertools.count())
+        slot = next(one for one in slots if one not in state.delivered and one not in state.owned)
+        # The cursor must not pass an item that was added after these reads.
+        passed = KeyRange(self.items + state.cursor, self.items + id + b"\0")
+        conditions = [
+            compare.mod_revision(self.cursor, "==", state.cursor_revision),
+            compare.create_revision(passed, "<", found.header.revision + 1),
+        ]
+        return Delivery(id, slot, 1, conditions)
+
+    @property
+    def watched(self) -> KeyRange:
+        """The keys whose changes can make an item available."""
+        return KeyRange(self.items, prefix(self._slots).end)
+
+    # Taking and finishing an item.
+
+    def owner(self, delivery: Delivery) -> bytes:
+        """Return the key that exists while a worker has the item."""
+        return self._slots + delivery.slot + b"/owner"
+
+    def take(
+        self, delivery: Delivery, entry: bytes, is_first: Compare, token: bytes, lease: int
+    ) -> op.KeyOperation[TxnResult]:
+        """Return a transaction that takes an item and leaves the line. It can be repeated.
+
+        Both branches read the owner, the item and the worker's entry in the line.
+        """
+        item, slot, owner = self.items + delivery.id, self._slot(delivery), self.owner(delivery)
+        conditions = [is_first, *delivery.conditions]
+        writes: list[op.KeyOperation[object]] = [
+            op.delete(entry),
+            op.put(slot, delivery.id),
+            op.put(owner, token, lease=lease),
+        ]
+        if delivery.count == 1:
+            writes.append(op.put(self.cursor, delivery.id))
+        reads = [op.get(owner), op.get(item), op.get(entry)]
+        # An operator may have deleted an item that has returned.
+        clear_slot = op.txn([*conditions, compare.missing(item)], op.delete(slot))
+        return op.txn([*conditions, compare.exists(item)], [*writes, *reads], [clear_slot, *reads])
+
+    def finish(self, delivery: Delivery) -> list[op.KeyOperation[object]]:
+        """Return the operations that end an item. The second version of the owner is their receipt."""
+        return [
+            op.delete(self.items + delivery.id),
+            op.delete(self._slot(delivery)),
+            op.put(self.owner(delivery), None, lease=None),
+        ]
+
+    def _slot(self, delivery: Delivery) -> bytes:
+        return self._slots + delivery.slot + b"/item"
+
+
+def reads_of(done: TxnResult) -> list[GetResult]:
+    """Return the results of the reads in a transaction."""
+    return [result for result in done if isinstance(result, GetResult)]

@@ -1,0 +1,89 @@
+"""Semaphores: locks that a limited number of clients can hold at the same time.
+
+The value of each key in the waiting line is the limit of its client. A client respects its own limit and
+those of all older keys, so no holder ever has more company than it has allowed.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
+from etcdpy.client.unique_entry import UniqueEntry, recipe_prefix
+
+if TYPE_CHECKING:
+    from types import TracebackType
+    from typing import Self
+
+    from etcdpy.client.keys import Key
+    from etcdpy.client.lease import AsyncLease, Lease
+    from etcdpy.client.results import KeyValue
+    from etcdpy.client.waiting_line import LineCalls
+
+# Twice the limit must fit into the 64 bits of a request's field.
+_LIMIT_MAX: Final = 2**62
+
+
+class BaseSemaphore(UniqueEntry):
+    """Common part of `Semaphore` and `AsyncSemaphore`. One object holds at most one permit.
+
+    A permit is held only while its lease is held; otherwise `check` raises an error. A write that must not
+    happen after the loss needs `condition` among the conditions of its transaction.
+    """
+
+    def __init__(
+        self, client: LineCalls, name: Key, limit: int, ttl: int, lease: Lease | AsyncLease | None
+    ) -> None:
+        if type(limit) is bool or not hasattr(limit, "__index__"):
+            raise TypeError(f"`limit` is a whole number of holders, not {limit!r}")
+        if not 1 <= limit <= _LIMIT_MAX:
+            raise ValueError(f"`limit` is a number of holders from 1 to 2**62, not {limit}")
+        super().__init__(client, recipe_prefix(name, "semaphore"), ttl, lease)
+        self._limit = limit
+
+    @sync_or_async
+    async def acquire(self, timeout: float | None = None) -> bool:
+        """Wait until this object holds a permit. Return False if it does not within `timeout` seconds.
+
+        Raises:
+            LeaseNotFound, DeadlineExceeded: the lease was lost while waiting.
+            NotHeld: this object holds or awaits a permit already.
+        """
+        return await self._acquire_permit(timeout)
+
+    @sync_or_async
+    async def release(self) -> None:
+        """Release the permit. Raises NotHeld."""
+        await self._withdraw(self._owned_claim() or self._held_claim())
+
+    async def _acquire_permit(self, timeout: float | None) -> bool:
+        return await self._acquire(b"%d" % self._limit, timeout)
+
+    def _limit_of(self, other: KeyValue) -> int:
+        return int(other.value) if other.value.isdigit() else self._limit
+
+
+class Semaphore(BaseSemaphore, SyncMixin):
+    """A semaphore of which a `with` block holds one permit."""
+
+    def __enter__(self) -> Self:
+        run_sync(self._acquire_permit(None))
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        run_sync(self._release())
+
+
+class AsyncSemaphore(BaseSemaphore, AsyncMixin):
+    """A semaphore of which an `async with` block holds one permit."""
+
+    async def __aenter__(self) -> Self:
+        await self._acquire_permit(None)
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self._release()

@@ -1,0 +1,88 @@
+"""The keys of semaphores and work queues in the waiting line. Each entry has a key of its own.
+
+All keys of such a recipe begin with its name and its kind, such as `jobs.queue/`. Below that are:
+
+    line/ENTRY    the waiting line
+    left/ENTRY    forbids a delayed write of `line/ENTRY`; it ends with the entry's lease
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from typing import TYPE_CHECKING, Final, Literal
+
+from etcdpy.client import compare, op, rpcs
+from etcdpy.client.errors import EtcdError, LeaseNotFound
+from etcdpy.client.keys import Key, as_bytes
+from etcdpy.client.waiting_line import Claim, LineCalls, LineEntry, create_revision_from
+
+if TYPE_CHECKING:
+    from etcdpy.client.lease import AsyncLease, Lease
+    from etcdpy.client.results import TxnResult
+
+_KINDS: Final = (b".semaphore/", b".queue/")
+
+
+def recipe_prefix(name: Key, kind: Literal["semaphore", "queue"]) -> bytes:
+    """Return the prefix of a recipe's keys, which no other name's prefix begins with. Raises ValueError."""
+    start = as_bytes(name)
+    if not start:
+        raise ValueError(f"the name of a {kind} is empty")
+    for reserved in _KINDS:
+        if reserved in start:
+            raise ValueError(f"the name {name!r} contains {reserved.decode()!r}, which is reserved for keys")
+    return b"%s.%s/" % (start, kind.encode())
+
+
+class UniqueEntry(LineEntry):
+    """An entry whose key no other entry has, so that one lease can have several entries in the line."""
+
+    def __init__(self, client: LineCalls, base: bytes, ttl: int, lease: Lease | AsyncLease | None) -> None:
+        super().__init__(client, base.rpartition(b".")[0], base + b"line/", ttl, lease)
+        self._base = base
+
+    def _new_entry_name(self) -> bytes:
+        # The time puts the keys of neighbours in the line next to each other, so that a watch of them covers
+        # few other keys. A wrong clock only causes needless events.
+        return b"%016x-%s" % (time.time_ns(), os.urandom(8).hex().encode())
+
+    def _left_key(self, claim: Claim) -> bytes:
+        return self._base + b"left/" + claim.key.removeprefix(self._prefix)
+
+    async def _write_key(self, claim: Claim, value: bytes) -> None:
+        assert claim.lease is not None
+        key = claim.key = self._prefix + self._new_entry_name()
+        txn = op.txn(
+            [compare.missing(key), compare.missing(self._left_key(claim))],
+            op.put(key, value, lease=claim.lease.id),
+            op.get(key),
+        )
+
+        async def write() -> TxnResult:
+            was_uncertain, claim.is_write_uncertain = claim.is_write_uncertain, True
+            try:
+                done = await self._client._run(txn)
+            except EtcdError as error:
+                claim.is_write_uncertain = was_uncertain or error.maybe_applied
+                raise
+            claim.is_write_uncertain = was_uncertain
+            return done
+
+        claim.revision = create_revision_from(await self._repeat(claim, write))
+
+    async def _delete_key(self, claim: Claim) -> None:
+        if deletions := self._deletions(claim):
+            request = op.txn((), deletions).request
+            try:
+                await self._client._send(rpcs.TXN, request, repeatable=True, writes=True)
+            except LeaseNotFound:
+                pass  # the keys have ended with it
+
+    def _deletions(self, claim: Claim) -> list[op.KeyOperation[object]]:
+        """Return the operations that remove a claim whose lease lives on."""
+        assert claim.lease is not None
+        if claim.is_write_uncertain:
+            # A member that was frozen may still apply the write. Nobody would delete that key.
+            return [op.delete(claim.key), op.put(self._left_key(claim), b"", lease=claim.lease.id)]
+        return [op.txn(claim.key_exists, op.delete(claim.key))] if claim.revision else []

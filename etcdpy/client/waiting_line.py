@@ -1,0 +1,448 @@
+"""The waiting line that locks, elections, semaphores and work queues share.
+
+Every client writes a key below a common prefix, attached to its lease. The keys are ordered by their creation
+revision. It is a client's turn when fewer keys are older than its own than the limit, which is 1 except for
+semaphores. Older keys can only disappear, so a turn lasts until the client's own key is deleted.
+
+A waiting client reads and watches only the keys directly before its own. A client that leaves therefore wakes
+few others, however long the line is.
+
+We wait here instead of calling etcd's Lock and Election services. Such a call blocks at one member; if that
+member fails, the caller cannot know whether it is queued, owns the lock, or has lost it. Our own key can be
+read at any member: the place in the line survives a member, the watch continues elsewhere, and the lease
+shows when everything is lost.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from abc import ABC, abstractmethod
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, Literal, TypeVar
+
+from etcdpy.client import compare, op
+from etcdpy.client.errors import Closed, CompactedError, EtcdError, NotHeld
+from etcdpy.client.keys import KeyRange, Keys, prefix
+from etcdpy.client.lease import BaseLease, LeaseCalls
+from etcdpy.client.lease_stream import WAIT_S_MAX
+from etcdpy.client.results import GetResult
+from etcdpy.client.retry import is_stream_interrupted
+from etcdpy.client.watch import WatchCalls
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Collection
+    from contextlib import AbstractContextManager
+
+    from etcdpy.client.compare import Compare
+    from etcdpy.client.lease import AsyncLease, Lease
+    from etcdpy.client.results import Event, KeyValue, TxnResult
+    from etcdpy.client.transport import Condition
+    from etcdpy.client.watch import BaseWatch
+
+T = TypeVar("T")
+# How long a cancelled task waits for the removal of its key, which then continues in the background.
+REMOVAL_WAIT_S: Final = 2.0
+RETRY_PAUSE_S: Final = 0.1
+
+
+class LineCalls(WatchCalls, LeaseCalls):
+    """The API groups that `LineEntry` needs."""
+
+
+@dataclass(eq=False)
+class Claim:
+    """One attempt to become an owner, from the request until its key is removed."""
+
+    lock: AbstractContextManager[object]
+    changed: Condition
+    deadline: float | None
+    """When it stops waiting, on the monotonic clock."""
+    pid: int = field(default_factory=os.getpid)
+    lease: Lease | AsyncLease | None = None
+    key: bytes = b""
+    """Empty until the key may exist."""
+    revision: int = 0
+    watch: BaseWatch | None = None
+    is_writing: bool = False
+    is_write_uncertain: bool = False
+    """Whether a request to write the key had no result, so that a member may still apply it."""
+    has_waited: bool = False
+    is_owner: bool = False
+    is_withdrawn: bool = False
+    is_removed: bool = False
+
+    @property
+    def seconds_left(self) -> float | None:
+        """The time until the deadline; None for no limit."""
+        return None if self.deadline is None else max(self.deadline - time.monotonic(), 0.0)
+
+    @property
+    def key_exists(self) -> Compare:
+        """The condition that the key of this claim was not deleted."""
+        return compare.create_revision(self.key, "==", self.revision)
+
+    def check(self) -> None:
+        """Raise an error if the claim has ended, or if its lease is not held."""
+        if self.is_withdrawn:
+            raise NotHeld("the request was withdrawn while it was in the queue")
+        if self.lease is not None and not self.lease.is_held:
+            self.lease.check()
+            raise NotHeld(f"lease {self.lease.id:x} was revoked")
+
+    def check_key(self, found: KeyValue | None) -> None:
+        """Raise an error if the claim has ended, or if a read of its key shows that the key was deleted."""
+        self.check()
+        if found is None or found.create_revision != self.revision:
+            raise NotHeld(f"the key {self.key!r} was deleted while it was in the queue")
+
+    def interrupt(self) -> None:
+        """End the wait for other keys."""
+        if self.watch is not None:
+            self.watch._cancel()
+
+    def interrupt_if_lease_ended(self) -> None:
+        """End the wait for other keys, unless the lease is still held."""
+        if self.lease is not None and not self.lease.is_held:
+            self.interrupt()
+
+    async def wait_removed(self, timeout: float | None) -> bool:
+        """Wait until the key is removed, and return whether it was in time."""
+        return await self.changed.wait_for(lambda: self.is_removed, timeout)
+
+
+class LineEntry(ABC):
+    """One client's entry in a waiting line. It serves one request at a time.
+
+    Args:
+        client: sends the requests.
+        name: of the recipe, for error texts.
+        key_prefix: of all keys in the line.
+        ttl: seconds after which the entry expires if this client has died.
+        lease: attach the key to this lease, instead of to a new one that ends with the entry.
+    """
+
+    _limit = 1
+
+    def __init__(
+        self, client: LineCalls, name: bytes, key_prefix: bytes, ttl: int, lease: Lease | AsyncLease | None
+    ) -> None:
+        check_lease_arguments(ttl, lease)
+        self._client = client
+        self._transport = client._caller.transport
+        self._name = name
+        self._prefix = key_prefix
+        self._ttl = ttl
+        self._given_lease = lease
+        self._lock = self._transport.new_lock()
+        self._claim: Claim | None = None
+        self._revision = 0
+        self._turn_revision = 0
+        """The revision at which this entry has found that it is an owner."""
+
+    @property
+    def key(self) -> bytes:
+        """The key of this entry; empty while it is not in the line."""
+        claim = self._claim
+        return b"" if claim is None else claim.key
+
+    @property
+    def revision(self) -> int:
+        """The revision at which this client has entered the line. Later owners have higher ones."""
+        return self._revision
+
+    @property
+    def is_held(self) -> bool:
+        """Whether this client has become an owner, has not left, and its lease is held."""
+        claim = self._owned_claim()
+        return claim is not None and claim.lease is not None and claim.lease.is_held
+
+    @property
+    def condition(self) -> Compare:
+        """A condition for transactions that must only succeed while this client is an owner."""
+        claim = self._owned_claim()
+        if claim is None or claim.pid != os.getpid():
+            return compare.create_revision(self._prefix, "==", -1)  # never true
+        return self._condition_of(claim)
+
+    def check(self) -> None:
+        """Raise an error unless this client is an owner."""
+        self._held_claim()
+
+    # What differs between the recipes.
+
+    @abstractmethod
+    async def _write_key(self, claim: Claim, value: bytes) -> None:
+        """Choose the key and write it. Set `claim.key` before the write and `claim.revision` after it."""
+
+    @abstractmethod
+    async def _delete_key(self, claim: Claim) -> None:
+        """Delete what the claim has written. A delayed request must not hit a later claim."""
+
+    async def _prepare(self, claim: Claim) -> bool:
+        """Wait until the key may be written. Return False at the deadline."""
+        return True
+
+    def _limit_of(self, other: KeyValue) -> int:
+        """Return the number of owners that another entry allows."""
+        return 1
+
+    async def _take_turn(self, claim: Claim) -> bool:
+        """Become an owner, now that few enough keys are older. Return False at the deadline."""
+        own = await self._read(claim, op.get(claim.key))
+        claim.check_key(own.kv)
+        self._turn_revision = own.header.revision if claim.has_waited else claim.revision
+        return True
+
+    def _condition_of(self, claim: Claim) -> Compare:
+        return claim.key_exists
+
+    # Methods for the recipes.
+
+    def _owned_claim(self) -> Claim | None:
+        """Return the claim if it has had its turn, even if its lease is lost."""
+        claim = self._claim
+        return claim if claim is not None and claim.is_owner else None
+
+    def _held_claim(self) -> Claim:
+        """Return the claim. Raises an error unless this client is an owner."""
+        claim = self._owned_claim()
+        if claim is None:
+            raise NotHeld(f"{self._name!r} is not held")
+        claim.check()
+        return claim
+
+    async def _acquire(self, value: bytes, timeout: float | None) -> bool:
+        """Wait until this client is an owner. After `timeout` seconds, leave the line and return False."""
+        deadline = _deadline_after(timeout)
+        with self._lock:
+            if self._claim is not None and self._claim.pid == os.getpid():
+                raise NotHeld(
+                    f"{self._name!r} is held or requested already through this object; release it "
+                    "first, and give each thread or task an object of its own"
+                )
+            changed = self._transport.new_condition(self._lock)
+            claim = self._claim = Claim(self._lock, changed, deadline, lease=self._given_lease)
+        try:
+            if await self._wait_for_turn(claim, value):
+                claim.is_owner = True
+                return True
+            await self._withdraw(claim)
+        except BaseException:
+            await self._withdraw_quietly(claim)
+            raise
+        return False
+
+    async def _release(self) -> None:
+        """Leave the line, as an owner or not."""
+        if (claim := self._claim) is not None:
+            await self._withdraw(claim)
+
+    async def _read(self, claim: Claim, operation: op.Operation[T]) -> T:
+        return await self._repeat(claim, lambda: self._client._run(operation))
+
+    async def _repeat(self, claim: Claim, call: Callable[[], Awaitable[T]]) -> T:
+        """Repeat a call after failures of members, until the claim ends or its wait has timed out."""
+        while True:
+            try:
+                return await call()
+            except EtcdError as error:
+                if not is_temporary(error):
+                    raise
+                claim.check()
+                if claim.seconds_left == 0 and not claim.is_owner:
+                    raise
+            await self._transport.sleep(RETRY_PAUSE_S)
+
+    async def _wait_for_event(
+        self,
+        claim: Claim,
+        keys: Keys,
+        since: int,
+        is_awaited: Callable[[Event], bool],
+        only: Literal["delete"] | None = None,
+    ) -> bool:
+        """Watch keys until an awaited event has happened, or may have. Return False at the deadline."""
+        assert claim.lease is not None
+        claim.has_waited = True
+        watch = claim.watch = await self._repeat(
+            claim, lambda: self._client._watch(keys, start_revision=since, only=only)
+        )
+        on_end = claim.lease._handle.on_end
+        on_end.append(claim.interrupt_if_lease_ended)
+        try:
+            while True:
+                claim.check()  # nothing reports the end of a lease that was released
+                left = claim.seconds_left
+                try:
+                    batch = await watch._next_batch(WAIT_S_MAX if left is None else min(left, WAIT_S_MAX))
+                except TimeoutError:
+                    if left is not None and left <= WAIT_S_MAX:
+                        return False
+                else:
+                    if any(map(is_awaited, batch.events)):
+                        break
+        except CompactedError:
+            pass  # the caller reads the keys again
+        except EtcdError:
+            claim.check()
+            raise
+        finally:
+            on_end.remove(claim.interrupt_if_lease_ended)
+            watch._cancel()
+        return True
+
+    # Entering the line.
+
+    async def _wait_for_turn(self, claim: Claim, value: bytes) -> bool:
+        """Write our key and wait until few enough keys are older. Return False at the deadline."""
+        if not await self._prepare(claim):
+            return False
+        # If the write were cancelled, it could still be applied after the removal of its key.
+        await self._transport.run_shielded(self._enqueue(claim, value))
+        claim.check()
+        # More than the limit, so that a waiter reads again only after `limit` of them have left.
+        nearest = op.get(
+            prefix(self._prefix),
+            sort_by="create",
+            descending=True,
+            limit=2 * self._limit - 1,
+            max_create_revision=claim.revision - 1,
+            keys_only=self._limit == 1,
+        )
+        while self._must_wait((ahead := await self._read(claim, nearest)).kvs):
+            if not await self._wait_until_gone(claim, ahead):
+                return False
+        return await self._take_turn(claim)
+
+    async def _enqueue(self, claim: Claim, value: bytes) -> None:
+        """Write the key. If the claim is withdrawn meanwhile, remove the key afterwards."""
+        with self._lock:
+            claim.check()
+            claim.is_writing = True
+        try:
+            claim.lease = claim.lease or await self._client._lease(self._ttl, 0)
+            claim.check()
+            await self._write_key(claim, value)
+        finally:
+            with self._lock:
+                claim.is_writing = False
+                is_withdrawn = claim.is_withdrawn
+                if not is_withdrawn and claim.revision:
+                    self._revision = claim.revision
+            if is_withdrawn:
+                await self._remove(claim)
+
+    def _must_wait(self, ahead: Collection[KeyValue]) -> bool:
+        """Return whether one more owner would exceed our limit, or that of one of these older entries."""
+        return len(ahead) >= self._limit or any(len(ahead) >= self._limit_of(other) for other in ahead)
+
+    async def _wait_until_gone(self, claim: Claim, ahead: GetResult) -> bool:
+        """Wait until enough of these keys are deleted for our turn. Return False at the deadline."""
+        remaining = {other.key: other for other in ahead}
+
+        def is_enough(deletion: Event) -> bool:
+            return remaining.pop(deletion.key, None) is not None and not self._must_wait(remaining.values())
+
+        first, last = min(remaining), max(remaining)
+        keys = first if first == last else KeyRange(first, last + b"\0")
+        return await self._wait_for_event(claim, keys, ahead.header.revision + 1, is_enough, "delete")
+
+    # Leaving the line.
+
+    async def _withdraw(self, claim: Claim, wait_s: float | None = None) -> None:
+        """End a claim and remove its key. A child process leaves the key of its parent alone."""
+        with claim.lock:
+            if self._claim is claim:
+                self._claim = None
+            if claim.is_withdrawn:
+                return
+            claim.is_withdrawn, is_writing = True, claim.is_writing
+        if claim.pid != os.getpid():
+            return
+        claim.interrupt()
+        if not is_writing:
+            await self._transport.run_shielded(self._remove(claim), wait_s)
+        elif wait_s is not None:
+            await claim.wait_removed(wait_s)
+
+    async def _withdraw_quietly(self, claim: Claim) -> None:
+        """End a claim when the caller has another result or error to report."""
+        try:
+            await self._withdraw(claim, REMOVAL_WAIT_S)
+        except EtcdError:
+            pass  # the key expires, or is deleted in the background
+
+    async def _remove(self, claim: Claim) -> None:
+        """Delete the key. After an error it expires with its own lease, or is deleted in the background."""
+        is_finished = True
+        try:
+            if claim.lease is not None and self._given_lease is None:
+                await claim.lease._revoke()  # this deletes the key
+            elif claim.lease is not None and claim.key:
+                is_finished = False
+                # Others may still renew a lease that we have lost, but its cluster is probably unreachable.
+                if not claim.lease.is_lost:
+                    await self._delete_key(claim)
+                    is_finished = True
+        finally:
+            if is_finished or self._client._caller.is_closed:
+                self._mark_removed(claim)
+            else:
+                self._transport.run_in_background(self._retry_deletion(claim), "unlock")
+
+    async def _retry_deletion(self, claim: Claim) -> None:
+        """Delete a key that would otherwise block the line for as long as its lease is renewed."""
+        assert claim.lease is not None
+        try:
+            while True:
+                try:
+                    return await self._delete_key(claim)
+                except EtcdError as error:
+                    if not (is_temporary(error) and claim.lease.is_held):
+                        return None
+                await self._transport.sleep(RETRY_PAUSE_S)
+        finally:
+            self._mark_removed(claim)
+
+    def _mark_removed(self, claim: Claim) -> None:
+        with claim.lock:
+            claim.is_removed = True
+            claim.changed.notify()
+
+
+def create_revision_from(done: TxnResult) -> int:
+    """Return the creation revision of a key from a transaction that has either written or read it."""
+    found = done.results[0]
+    if not isinstance(found, GetResult):
+        return done.header.revision
+    if found.kv is None:
+        raise NotHeld("the request was withdrawn while it was in the queue")
+    return found.kv.create_revision
+
+
+def is_temporary(error: EtcdError) -> bool:
+    """Return whether the same call may succeed at another member, or later."""
+    return is_stream_interrupted(error) and not isinstance(error, Closed)
+
+
+def check_lease_arguments(ttl: object, lease: object) -> None:
+    """Raise TypeError unless these are the arguments `ttl` and `lease` of a recipe."""
+    if lease is None and not hasattr(ttl, "__index__"):
+        raise TypeError(f"`ttl` is a whole number of seconds, not {ttl!r}")
+    if lease is not None and not isinstance(lease, BaseLease):
+        raise TypeError(f"`lease` is the result of `client.lease` or `client.keep_alive`, not {lease!r}")
+
+
+def _deadline_after(timeout: float | None) -> float | None:
+    """Return the time on the monotonic clock at which a wait ends. Raises TypeError and ValueError."""
+    if timeout is None:
+        return None
+    try:
+        deadline = time.monotonic() + timeout
+    except TypeError:
+        raise TypeError(f"`timeout` is a number of seconds or None, not {timeout!r}") from None
+    if math.isnan(deadline):
+        raise ValueError("`timeout` is a number of seconds or None, not nan")
+    return deadline

@@ -1,0 +1,117 @@
+"""Work queues: items are delivered in order, each to one worker at a time, until one finishes it.
+
+`queue_keys` describes what is stored.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import op, rpcs
+from etcdpy.client.errors import EtcdError, LeaseNotFound, NotSent
+from etcdpy.client.keys import Key, as_bytes, prefix
+from etcdpy.client.queue_item import AsyncQueueItem, QueueItem
+from etcdpy.client.queue_keys import QueueKeys
+from etcdpy.client.sync_async import AsyncMixin, SyncMixin, sync_or_async, sync_or_async_resource
+from etcdpy.client.unique_entry import recipe_prefix
+from etcdpy.client.waiting_line import LineCalls, check_lease_arguments, is_temporary
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from etcdpy.client.lease import AsyncLease, Lease
+
+# A server accepts 128 operations in a transaction by default, and a put needs some for itself.
+PUT_ITEMS_MAX: Final = 100
+
+
+class BaseWorkQueue:
+    """Common part of `WorkQueue` and `AsyncWorkQueue`. Many threads or tasks can use one object."""
+
+    def __init__(self, client: LineCalls, name: Key, ttl: int, lease: Lease | AsyncLease | None) -> None:
+        check_lease_arguments(ttl, lease)
+        self._client = client
+        self._name = name
+        self._keys = QueueKeys(recipe_prefix(name, "queue"))
+        self._ttl = ttl
+        self._lease = lease
+        self._spare_names: dict[int, list[bytes]] = {}
+        """By process id, names of past entries in the line. Reusing them leaves fewer deleted keys."""
+
+    @sync_or_async
+    async def put(self, value: str | bytes) -> None:
+        """Add an item at the end. If a member fails, the request is repeated without adding it twice.
+
+        Raises:
+            EtcdError: the item was not added, unless the error has `maybe_applied`.
+        """
+        await self._put([as_bytes(value)])
+
+    @sync_or_async
+    async def put_many(self, values: Iterable[str | bytes]) -> None:
+        """Add up to 100 items like `put`, in one transaction: all of them or none."""
+        if isinstance(values, str | bytes):
+            raise TypeError("`values` is a collection of items; use `put` for a single one")
+        items = [as_bytes(value) for value in values]
+        if len(items) > PUT_ITEMS_MAX:
+            raise ValueError(f"one transaction adds at most {PUT_ITEMS_MAX} items, not {len(items)}")
+        if items:
+            await self._put(items)
+
+    @sync_or_async_resource(QueueItem, AsyncQueueItem)
+    async def get(self, timeout: float | None = None) -> QueueItem | AsyncQueueItem:
+        """Wait for the oldest item that no worker holds, and take it. Workers are served in order.
+
+        The item stays in the queue until it is done. Use it in a `with` block, or call `done` or `release`.
+
+        Raises:
+            TimeoutError: this worker got no item within `timeout` seconds.
+            LeaseNotFound, DeadlineExceeded: the lease was lost while waiting.
+        """
+        cls: type[QueueItem | AsyncQueueItem] = AsyncQueueItem if isinstance(self, AsyncMixin) else QueueItem
+        spare_names = self._spare_names.setdefault(os.getpid(), [])
+        item = cls(self._client, self._keys, self._ttl, self._lease, spare_names)
+        if not await item._acquire(b"", timeout):
+            raise TimeoutError(f"no item of the queue {self._name!r} in {timeout} s")
+        return item
+
+    @sync_or_async
+    async def size(self) -> int:
+        """Return the number of items that are not done, including those that workers hold."""
+        return (await self._client._run(op.get(prefix(self._keys.items), count_only=True))).count
+
+    async def _put(self, values: list[bytes]) -> None:
+        """Add items. After a timeout at one member, try each of the others."""
+        client, token = self._client, os.urandom(8).hex().encode()
+        attempts_left = len(client.endpoints) + 1
+        txn, maybe_applied = None, False
+        while True:
+            attempts_left -= 1
+            try:
+                if txn is None:
+                    lease = await client._receipt_lease()
+                    revision = (await client._run(op.get(self._keys.cursor))).header.revision
+                    txn = self._keys.add(values, revision, token, lease)
+                await client._send(rpcs.TXN, txn.request, repeatable=True, writes=True)
+            except EtcdError as error:
+                error.maybe_applied = maybe_applied = txn is not None and (
+                    maybe_applied or error.maybe_applied
+                )
+                if isinstance(error, LeaseNotFound):
+                    client._lease_stream.receipts.usable_until = 0.0
+                    txn, can_repeat = None, not maybe_applied  # earlier receipts have ended with the lease
+                else:
+                    can_repeat = is_temporary(error) and not isinstance(error, NotSent)
+                if not (can_repeat and attempts_left):
+                    raise
+            else:
+                return
+
+
+class WorkQueue(BaseWorkQueue, SyncMixin):
+    """A queue whose items are delivered at least once."""
+
+
+class AsyncWorkQueue(BaseWorkQueue, AsyncMixin):
+    """A queue whose items are delivered at least once, for asyncio."""
