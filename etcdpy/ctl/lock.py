@@ -1,124 +1,103 @@
-"""The commands `lock` and `elect`.
+"""The commands `lock` and `elect`, on the waiting line of the client library.
 
-Both use a queue of keys with a common prefix. The oldest key holds the lock, or is the leader. Each key is
-attached to a lease of its process, so that it disappears if the process dies. The commands do not use the
-server's Lock and Election services but create the same keys as etcd's client libraries, and so exclude and
-wait for those clients. `etcdpy.client.lock_queue` does the same for programs, but does not return the
-server's responses, which these commands print. They hold the lock or the leadership only while the lease is
-held, and exit with an error as soon as it is lost.
+They hold the lock or the leadership only while their lease is held, and exit with an error as soon as it is
+lost. Like etcdctl, they wait for the cluster without a timeout.
 """
 
 from __future__ import annotations
 
-import functools
+import contextlib
 import queue
 import signal
 import threading
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import EtcdError
+from etcdpy.client.election import Election
+from etcdpy.client.errors import EtcdError, NotHeld
+from etcdpy.client.lease_stream import LeaseStream
+from etcdpy.client.sync_async import SyncMixin, iterate_sync
+from etcdpy.client.waiting_line import LineCalls
+from etcdpy.client.watch_stream import WatchStream
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
 from etcdpy.ctl import responses
 from etcdpy.ctl.client import go_error_text, open_client
-from etcdpy.ctl.key_ranges import prefix_end
-from etcdpy.ctl.streams import RenewedLease, ResumingWatch
 from etcdpy.ctl.watch import POLL_SECONDS, run_command
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from etcdpy.commandline.parser import Options
     from etcdpy.ctl.client import CommandClient
 
 DEFAULT_TTL_SECONDS: Final = 60
+KEY_IS_GONE: Final = "mutex: session is expired"
 
 
-class QueueEntry:
-    """Our key in the queue for the lock or election `name`.
+class LibraryCalls(LineCalls, SyncMixin):
+    """The calls of the client library on the connection of a command, without a timeout."""
 
-    Attributes:
-        revision: creation revision of the key, which determines its position.
-        header: header of the latest response.
+    def __init__(self, client: CommandClient) -> None:
+        self._caller = client.caller
+        self._timeout = None
+        self._watch_stream = WatchStream(client.caller)
+        self._lease_stream = LeaseStream(client.caller)
+
+
+class Candidate:
+    """Our entry in the line for a name. A lock is an election without proposals.
+
+    Methods raise CommandError, with `expired_text` if the lease is lost.
     """
 
-    def __init__(self, client: CommandClient, lease: RenewedLease, name: str, value: str = "") -> None:
+    def __init__(self, client: CommandClient, name: str, ttl: int, expired_text: str) -> None:
         self._client = client
-        self._prefix = f"{name}/".encode("utf-8", "surrogateescape")
-        self.key = self._prefix + f"{lease.id:x}".encode()
-        self._value = value.encode("utf-8", "surrogateescape")
-        self._lease = lease.id
-        self.revision = 0
-        self.header = pb.ResponseHeader()
+        self._expired_text = expired_text
+        self._calls = LibraryCalls(client)
+        with _command_errors():
+            self.lease = self._calls.lease(ttl)
+        self.entry = Election(self._calls, _raw(name), ttl, self.lease)
 
-    def acquire(self) -> None:
-        """Create the key unless it exists, and wait until it is the oldest. Raises CommandError."""
-        absent = pb.Compare(
-            key=self.key, target=pb.Compare.CREATE, result=pb.Compare.EQUAL, create_revision=0
-        )
-        put = pb.PutRequest(key=self.key, value=self._value, lease=self._lease)
-        response = self._client.call(
-            rpcs.TXN,
-            pb.TxnRequest(
-                compare=[absent],
-                success=[pb.RequestOp(request_put=put)],
-                failure=[pb.RequestOp(request_range=pb.RangeRequest(key=self.key))],
-            ),
-            no_timeout=True,
-        )
-        self.header, self.revision = response.header, response.header.revision
-        if not response.succeeded:
-            self.revision = response.responses[0].response_range.kvs[0].create_revision
-        while (predecessor := self._find_predecessor()) is not None:
-            _wait_for_delete(self._client, predecessor, self.header.revision + 1)
-            self.header = self.read().header
+    def check(self) -> None:
+        """Raise an error unless the lease is held."""
+        if not self.lease.is_held:
+            raise CommandError(self._expired_text)
 
-    def _find_predecessor(self) -> bytes | None:
-        """Return the youngest key that is older than ours, or None if ours is the oldest."""
-        request = pb.RangeRequest(
-            key=self._prefix,
-            range_end=prefix_end(self._prefix),
-            max_create_revision=self.revision - 1,
-            sort_target=pb.RangeRequest.CREATE,
-            sort_order=pb.RangeRequest.DESCEND,
-            limit=1,
-        )
-        response = self._client.call(rpcs.RANGE, request, no_timeout=True)
+    def wait_for_turn(self, proposal: str = "") -> BackgroundWork:
+        """Wait until our key is the oldest, or raise an error after a signal."""
+        work = BackgroundWork(lambda: self._campaign(proposal))
+        if work.wait(self.check) == "signal":
+            # No key remains then, even if it is still being written.
+            self._client.call(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self.lease.id))
+            raise CommandError("context canceled")
+        return work
+
+    def hold_until_signal(self, work: BackgroundWork) -> None:
+        """Print our key, wait for a signal and release."""
+        response = self._client.call(rpcs.RANGE, pb.RangeRequest(key=self.entry.key), no_timeout=True)
         if not response.kvs:
-            return None
-        self.header = response.header
-        return response.kvs[0].key
-
-    def read(self) -> pb.RangeResponse:
-        """Read our key. Raises CommandError if it does not exist any more."""
-        response = self._client.call(rpcs.RANGE, pb.RangeRequest(key=self.key), no_timeout=True)
-        if not response.kvs:
-            raise CommandError("mutex: session is expired")
-        return response
+            raise CommandError(KEY_IS_GONE)
+        self.check()
+        self._client.printer.show(responses.get(response, self._client.printer))
+        work.wait(self.check)
+        self.release()
 
     def release(self) -> None:
-        """Delete our key, which releases the lock or resigns from the election."""
-        self._client.call(rpcs.DELETE_RANGE, pb.DeleteRangeRequest(key=self.key))
+        """Delete our key within `--command-timeout`."""
+        self._calls._timeout = self._client.command_timeout
+        with _command_errors():
+            self.entry.resign()
 
-    def withdraw(self) -> None:
-        """Revoke our lease, so that no key remains even if `acquire` is still writing it."""
-        self._client.call(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self._lease))
-
-
-def _wait_for_delete(client: CommandClient, key: bytes, revision: int) -> None:
-    watch = ResumingWatch(client, pb.WatchCreateRequest(key=key, start_revision=revision))
-    try:
-        for response in watch.responses():
-            if response.canceled:
-                raise CommandError(response.cancel_reason or "lost watcher waiting for delete")
-            if any(event.type == kv.Event.DELETE for event in response.events):
-                return
-    except EtcdError as error:
-        raise CommandError(go_error_text(error)) from error
-    finally:
-        watch.close()
+    def _campaign(self, proposal: str) -> None:
+        with _command_errors():
+            try:
+                self.entry.campaign(_raw(proposal))
+            except EtcdError:
+                self.check()
+                raise
 
 
 class BackgroundWork:
@@ -154,31 +133,6 @@ class BackgroundWork:
             return event
 
 
-def _wait_for_turn(entry: QueueEntry, check: Callable[[], None]) -> BackgroundWork:
-    """Wait until the entry is the oldest. Raises CommandError after a signal, or if `check` does."""
-    work = BackgroundWork(entry.acquire)
-    if work.wait(check) == "signal":
-        entry.withdraw()
-        raise CommandError("context canceled")
-    return work
-
-
-def _hold_until_signal(
-    client: CommandClient, entry: QueueEntry, work: BackgroundWork, check: Callable[[], None]
-) -> None:
-    """Print our key, wait for a signal and release. Raises CommandError if `check` does."""
-    response = entry.read()
-    check()
-    client.printer.show(responses.get(response, client.printer))
-    work.wait(check)
-    entry.release()
-
-
-def _check_lease(lease: RenewedLease, text: str) -> None:
-    if not lease.is_held():
-        raise CommandError(text)
-
-
 def lock(arguments: Sequence[str], options: Options) -> None:
     """Acquire a lock and hold it while a command runs, or without a command until a signal arrives.
 
@@ -189,20 +143,20 @@ def lock(arguments: Sequence[str], options: Options) -> None:
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
     client = open_client(options)
     seconds = options.number("ttl")
-    lease = RenewedLease(client, seconds if seconds > 0 else DEFAULT_TTL_SECONDS)
-    entry = QueueEntry(client, lease, arguments[0])
-    check = functools.partial(_check_lease, lease, "session expired")
-    work = _wait_for_turn(entry, check)
+    candidate = Candidate(
+        client, arguments[0], seconds if seconds > 0 else DEFAULT_TTL_SECONDS, "session expired"
+    )
+    work = candidate.wait_for_turn()
     if len(arguments) == 1:
-        _hold_until_signal(client, entry, work, check)
+        candidate.hold_until_signal(work)
         return
     variables = {
-        "ETCD_LOCK_KEY": entry.key.decode("utf-8", "surrogateescape"),
-        "ETCD_LOCK_REV": str(entry.header.revision),
+        "ETCD_LOCK_KEY": candidate.entry.key.decode("utf-8", "surrogateescape"),
+        "ETCD_LOCK_REV": str(candidate.entry._turn_revision),
     }
-    code, failure = run_command(arguments[1:], variables, may_continue=lease.is_held)
-    check()
-    entry.release()
+    code, failure = run_command(arguments[1:], variables, may_continue=lambda: candidate.lease.is_held)
+    candidate.check()
+    candidate.release()
     if failure:
         raise CommandError(failure, code or EXIT_ERROR)
 
@@ -223,65 +177,29 @@ def elect(arguments: Sequence[str], options: Options) -> None:
         return
     if is_observer:
         raise CommandError("proposal given but -l is set", EXIT_BAD_ARGUMENTS)
-    lease = RenewedLease(client, DEFAULT_TTL_SECONDS)
-    entry = QueueEntry(client, lease, arguments[0], arguments[1])
-    check = functools.partial(_check_lease, lease, "elect: session expired")
-    _hold_until_signal(client, entry, _wait_for_turn(entry, check), check)
+    candidate = Candidate(client, arguments[0], DEFAULT_TTL_SECONDS, "elect: session expired")
+    candidate.hold_until_signal(candidate.wait_for_turn(arguments[1]))
 
 
 def _print_leaders(client: CommandClient, name: str) -> None:
-    """Print the proposal of each leader, until a watch fails."""
-    prefix = f"{name}/".encode("utf-8", "surrogateescape")
-    end = prefix_end(prefix)
-    while True:
-        oldest = pb.RangeRequest(
-            key=prefix,
-            range_end=end,
-            sort_target=pb.RangeRequest.CREATE,
-            sort_order=pb.RangeRequest.ASCEND,
-            limit=1,
-        )
-        response = client.call(rpcs.RANGE, oldest, no_timeout=True)
-        if response.kvs:
-            key, revision = response.kvs[0].key, response.header.revision
-            _print_leader(client, response.header, response.kvs[0])
-        else:
-            key, revision = _wait_for_leader(client, prefix, end, response.header.revision)
-        if not _print_proposals(client, key, revision + 1):
-            return
+    """Print the proposal of each leader, until a call fails."""
+    election = Election(LibraryCalls(client), _raw(name), DEFAULT_TTL_SECONDS, None)
+    with _command_errors():
+        for header, leader in iterate_sync(election._observe()):
+            response = pb.RangeResponse(
+                header=pb.ResponseHeader(**asdict(header)), kvs=[kv.KeyValue(**asdict(leader))]
+            )
+            client.printer.show(responses.get(response, client.printer))
 
 
-def _wait_for_leader(client: CommandClient, prefix: bytes, end: bytes, revision: int) -> tuple[bytes, int]:
-    request = pb.WatchCreateRequest(key=prefix, range_end=end, start_revision=revision)
-    watch = ResumingWatch(client, request)
+@contextlib.contextmanager
+def _command_errors() -> Iterator[None]:
+    """Raise the errors of the client library as CommandError, with the texts of etcdctl."""
     try:
-        for response in watch.responses():
-            for event in response.events:
-                if event.type == kv.Event.PUT:
-                    response.header.revision = event.kv.mod_revision
-                    _print_leader(client, response.header, event.kv)
-                    return event.kv.key, event.kv.mod_revision
-    finally:
-        watch.close()
-    raise CommandError("elect: observer lost")
+        yield
+    except EtcdError as error:
+        raise CommandError(KEY_IS_GONE if isinstance(error, NotHeld) else go_error_text(error)) from error
 
 
-def _print_proposals(client: CommandClient, key: bytes, revision: int) -> bool:
-    """Print each new proposal of the leader.
-
-    Return True when it has resigned, False if the watch has ended.
-    """
-    watch = ResumingWatch(client, pb.WatchCreateRequest(key=key, start_revision=revision))
-    try:
-        for response in watch.responses():
-            for event in response.events:
-                if event.type == kv.Event.DELETE:
-                    return True
-                _print_leader(client, response.header, event.kv)
-    finally:
-        watch.close()
-    return False
-
-
-def _print_leader(client: CommandClient, header: pb.ResponseHeader, pair: kv.KeyValue) -> None:
-    client.printer.show(responses.get(pb.RangeResponse(header=header, kvs=[pair]), client.printer))
+def _raw(argument: str) -> bytes:
+    return argument.encode("utf-8", "surrogateescape")

@@ -14,7 +14,7 @@ import grpc
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import DeadlineExceeded, EtcdError, LeaseNotFound, error_from_rpc
-from etcdpy.client.lease_stream import RENEWALS_PER_TTL, LeaseStream, clock
+from etcdpy.client.lease_stream import LeaseStream, clock
 from etcdpy.client.retry import is_stream_interrupted
 from etcdpy.client.sync_async import iterate_sync, run_sync
 from etcdpy.commandline.errors import EXIT_BAD_CONNECTION, CommandError
@@ -106,24 +106,6 @@ def renewals(client: CommandClient, lease: int) -> Iterator[pb.LeaseKeepAliveRes
     error = handle.loss_error
     if error is not None and not isinstance(error, LeaseNotFound | DeadlineExceeded):
         raise CommandError(go_error_text(error), EXIT_BAD_CONNECTION)
-
-
-class RenewedLease:
-    """A new lease that is renewed in the background. Raises CommandError."""
-
-    def __init__(self, client: CommandClient, seconds: int) -> None:
-        sent_at = clock()
-        granted = client.call(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=seconds), no_timeout=True)
-        self.id, ttl = granted.ID, granted.TTL
-        if clock() - sent_at > ttl / RENEWALS_PER_TTL:  # the call has waited for the cluster
-            sent_at = clock()
-            ttl = renew_once(client, self.id).TTL
-        self._stream = LeaseStream(client.caller)
-        self._handle = self._stream.add(self.id, ttl, sent_at)
-
-    def is_held(self) -> bool:
-        """Return whether the lease is held, by the rule of the client library."""
-        return self._stream.is_held(self._handle)
 
 
 class ResumingWatch:
