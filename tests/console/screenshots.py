@@ -74,7 +74,10 @@ def take(browser: Browser, url: str, revision: int) -> None:
 
 def main() -> None:
     DIRECTORY.mkdir(exist_ok=True)
-    with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory)) as cluster:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        Cluster(Path(directory), flags=[f"--backup-url={Path(directory, 'backup').as_uri()}"]) as cluster,
+    ):
         with cluster.client() as client:
             revision = fill(client)
         leader = cluster.leader()

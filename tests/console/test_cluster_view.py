@@ -11,6 +11,7 @@ from etcdpy.client import CompactedError, rpcs
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.utl.main import main as etcdpyutl
 from tests.support.console import expect
+from tests.support.server import Server
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -56,6 +57,15 @@ def confirm(page: Page, button: str, label: str) -> str:
     text = dialog.inner_text()
     dialog.get_by_role("button", name=label).click()
     return text
+
+
+def test_the_state_of_the_backup(candidate, tmp_path: Path, new_page: Callable[..., Page]) -> None:
+    flags = (f"--backup-url={(tmp_path / 'archive').as_uri()}", "--backup-interval=100ms")
+    with Server(candidate, tmp_path, flags) as server:
+        page = new_page()
+        page.goto(f"http://{server.endpoint}/console/#/cluster")
+        expect(page.get_by_text("The backup reaches revision 1; no change is waiting.")).to_be_visible()
+        page.close()
 
 
 def test_members_of_a_cluster(etcd_cluster: Cluster, new_page: Callable[..., Page]) -> None:
