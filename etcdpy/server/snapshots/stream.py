@@ -105,7 +105,8 @@ class OpenSnapshot:
         with self._store.backend.view() as view:
             last = view.last(Bucket.KEY)
             self._end = b"" if last is None else last[0] + AFTER
-            self.revision = max(self.revision, main_of(self._end))
+            if last is not None:
+                self.revision = max(self.revision, main_of(last[0]))
             for bucket in _DESCRIBED:
                 if bucket is not Bucket.V2 or self.has_extension:
                     for rows in self._small_bucket(view, bucket):
