@@ -96,8 +96,8 @@ class Writes:
 
     def wait_for_moments(self, count):
         """Wait until so many more moments have been recorded."""
-        wanted = len(self.moments) + count
-        eventually(lambda: len(self.moments) >= wanted or self._runs[0].done(), WAIT_SECONDS_MAX)
+        for before in range(len(self.moments), len(self.moments) + count):
+            eventually(lambda had=before: len(self.moments) > had or self._runs[0].done(), WAIT_SECONDS_MAX)
 
     def _repeat(self, step, first):
         """Repeat a step at one member, and continue at the next one after an error."""

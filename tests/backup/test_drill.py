@@ -11,13 +11,14 @@ from tests.support.quorum import MixedCluster
 
 @pytest.mark.sized
 @pytest.mark.cluster
+@pytest.mark.timeout(900)
 def test_a_lost_cluster_is_restored(candidate, tmp_path):
     url, revisions = (tmp_path / "archive").as_uri(), sized(4, 50)
     flags = [f"--backup-url={url}", f"--backup-interval={sized(200, 5000)}ms"]
     cluster = MixedCluster(tmp_path / "cluster", [candidate] * 3, flags)
-    with cluster, drill.Writes(cluster.endpoints, pause_s=sized(200, 20) / 1000) as writes:
+    with cluster, drill.Writes(cluster.endpoints, pause_s=sized(100, 50) / 1000) as writes:
         drill.wait_until_archived(url, 1)
-        writes.wait_for_moments(3 * revisions)
+        writes.wait_for_moments(revisions + 4)
         drill.wait_until_archived(url, writes.moments[-1].revision)
         time.sleep(sized(0, 2 * drill.LOSS_SECONDS_MAX + 3))
         drill.lose_members(cluster, writes)

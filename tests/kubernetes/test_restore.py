@@ -1,7 +1,4 @@
-"""A running `kube-apiserver` and its clients follow a restore to the moment before a deletion.
-
-The program is in conda-forge's package `kubernetes-server`, and has to be on the PATH.
-"""
+"""A running `kube-apiserver` and its clients follow a restore to the moment before a deletion."""
 
 import contextlib
 import datetime
@@ -20,8 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from etcdpy.testing.ports import free_ports
 from tests.backup import drill
 from tests.support.client import Client
-from tests.support.groups import installed_program
-from tests.support.programs import clean_environment
+from tests.support.programs import clean_environment, conda_program
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
@@ -42,7 +38,7 @@ class ApiServer:
 
     @contextlib.contextmanager
     def running(self, etcd_url):
-        program, directory = installed_program("kube-apiserver"), self._directory
+        program, directory = conda_program("kube-apiserver", "kubernetes-server"), self._directory
         key = rsa.generate_private_key(65537, 2048).private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
