@@ -13,13 +13,12 @@ import time
 from typing import TYPE_CHECKING, Final, Literal
 
 from etcdpy.client import compare, op, rpcs
-from etcdpy.client.errors import EtcdError, LeaseNotFound
+from etcdpy.client.errors import LeaseNotFound
 from etcdpy.client.keys import Key, as_bytes
-from etcdpy.client.waiting_line import Claim, LineCalls, LineEntry, create_revision_from
+from etcdpy.client.waiting_line import Claim, LineCalls, LineEntry
 
 if TYPE_CHECKING:
     from etcdpy.client.lease import AsyncLease, Lease
-    from etcdpy.client.results import TxnResult
 
 _KINDS: Final = (b".semaphore/", b".queue/")
 
@@ -51,25 +50,8 @@ class UniqueEntry(LineEntry):
         return self._base + b"left/" + claim.key.removeprefix(self._prefix)
 
     async def _write_key(self, claim: Claim, value: bytes) -> None:
-        assert claim.lease is not None
-        key = claim.key = self._prefix + self._new_entry_name()
-        txn = op.txn(
-            [compare.missing(key), compare.missing(self._left_key(claim))],
-            op.put(key, value, lease=claim.lease.id),
-            op.get(key),
-        )
-
-        async def write() -> TxnResult:
-            was_uncertain, claim.is_write_uncertain = claim.is_write_uncertain, True
-            try:
-                done = await self._client._run(txn)
-            except EtcdError as error:
-                claim.is_write_uncertain = was_uncertain or error.maybe_applied
-                raise
-            claim.is_write_uncertain = was_uncertain
-            return done
-
-        claim.revision = create_revision_from(await self._repeat(claim, write))
+        claim.key = self._prefix + self._new_entry_name()
+        await self._create_key(claim, value, compare.missing(self._left_key(claim)))
 
     async def _delete_key(self, claim: Claim) -> None:
         if deletions := self._deletions(claim):

@@ -20,10 +20,11 @@ import os
 import time
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, TypeVar
 
-from etcdpy.client import compare, op
-from etcdpy.client.errors import Closed, CompactedError, EtcdError, NotHeld
+from etcdpy.client import compare, op, rpcs
+from etcdpy.client.errors import Closed, CompactedError, EtcdError, NotHeld, NotSent
 from etcdpy.client.keys import KeyRange, Keys, prefix
 from etcdpy.client.lease import BaseLease, LeaseCalls
 from etcdpy.client.lease_stream import WAIT_S_MAX
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
 
     from etcdpy.client.compare import Compare
     from etcdpy.client.lease import AsyncLease, Lease
-    from etcdpy.client.results import Event, KeyValue, TxnResult
+    from etcdpy.client.results import Event, KeyValue
     from etcdpy.client.transport import Condition
     from etcdpy.client.watch import BaseWatch
 
@@ -174,7 +175,7 @@ class LineEntry(ABC):
 
     @abstractmethod
     async def _write_key(self, claim: Claim, value: bytes) -> None:
-        """Choose the key and write it. Set `claim.key` before the write and `claim.revision` after it."""
+        """Set `claim.key` and write it with `_create_key`."""
 
     @abstractmethod
     async def _delete_key(self, claim: Claim) -> None:
@@ -200,6 +201,9 @@ class LineEntry(ABC):
 
     # Methods for the recipes.
 
+    def _new_claim(self, deadline: float | None) -> Claim:
+        return Claim(self._lock, self._transport.new_condition(self._lock), deadline, lease=self._given_lease)
+
     def _owned_claim(self) -> Claim | None:
         """Return the claim if it has had its turn, even if its lease is lost."""
         claim = self._claim
@@ -222,8 +226,7 @@ class LineEntry(ABC):
                     f"{self._name!r} is held or requested already through this object; release it "
                     "first, and give each thread or task an object of its own"
                 )
-            changed = self._transport.new_condition(self._lock)
-            claim = self._claim = Claim(self._lock, changed, deadline, lease=self._given_lease)
+            claim = self._claim = self._new_claim(deadline)
         try:
             if await self._wait_for_turn(claim, value):
                 claim.is_owner = True
@@ -238,6 +241,26 @@ class LineEntry(ABC):
         """Leave the line, as an owner or not."""
         if (claim := self._claim) is not None:
             await self._withdraw(claim)
+
+    async def _create_key(self, claim: Claim, value: bytes, *conditions: Compare) -> None:
+        """Write `claim.key` unless it exists, and record its revision. The request can be repeated."""
+        assert claim.lease is not None
+        put = op.put(claim.key, value, lease=claim.lease.id)
+        txn = op.txn([compare.missing(claim.key), *conditions], [put, op.get(claim.key)], op.get(claim.key))
+        claim.is_write_uncertain = True
+        try:
+            done = await self._client._run(txn)
+            claim.is_write_uncertain = False
+        except EtcdError as error:
+            if isinstance(error, NotSent) or not is_temporary(error):
+                claim.is_write_uncertain = error.maybe_applied
+                raise
+            send = partial(self._client._send, rpcs.TXN, txn.request, repeatable=True)
+            done = txn.parse(await self._repeat(claim, send))
+        found = done.results[-1]
+        assert isinstance(found, GetResult), f"{found!r} is not the result of the read"
+        claim.revision = 0 if found.kv is None else found.kv.create_revision
+        claim.check_key(found.kv)
 
     async def _read(self, claim: Claim, operation: op.Operation[T]) -> T:
         return await self._repeat(claim, lambda: self._client._run(operation))
@@ -410,16 +433,6 @@ class LineEntry(ABC):
         with claim.lock:
             claim.is_removed = True
             claim.changed.notify()
-
-
-def create_revision_from(done: TxnResult) -> int:
-    """Return the creation revision of a key from a transaction that has either written or read it."""
-    found = done.results[0]
-    if not isinstance(found, GetResult):
-        return done.header.revision
-    if found.kv is None:
-        raise NotHeld("the request was withdrawn while it was in the queue")
-    return found.kv.create_revision
 
 
 def is_temporary(error: EtcdError) -> bool:

@@ -43,7 +43,7 @@ class Worker:
         self.lease = None
 
     def roles(self):
-        return [self.lock, self.lead, self.permit, self.permit_with_lasting_lease, self.produce, self.consume]
+        return [self.lock, self.lead, self.permit, self.permit, self.produce, self.consume]
 
     async def repeat(self, role):
         """Run a role until the stop, and then until it has succeeded once more."""
@@ -77,7 +77,7 @@ class Worker:
         await self.write(condition, f"held/{kind}", holder)
 
     async def lock(self):
-        lock = self.client.lock("lock", ttl=TTL_S)
+        lock = self.client.lock("lock", ttl=TTL_S, lease=await self.any_lease())
         await self.hold(lock, lock.acquire, lock.release, "lock", 1)
 
     async def lead(self):
@@ -86,14 +86,15 @@ class Worker:
             election, lambda timeout: election.campaign(self.name, timeout), election.resign, "election", 1
         )
 
-    async def permit(self, lease=None):
-        semaphore = self.client.semaphore("permits", self.limit, ttl=TTL_S, lease=lease)
+    async def permit(self):
+        semaphore = self.client.semaphore("permits", self.limit, ttl=TTL_S, lease=await self.any_lease())
         await self.hold(semaphore, semaphore.acquire, semaphore.release, "semaphore", self.limit)
 
-    async def permit_with_lasting_lease(self):
+    async def any_lease(self):
+        """Return the lease that all roles share, or None for a new one."""
         if self.lease is None or not self.lease.is_held:
             self.lease = await result_of(self.client.lease(TTL_S))
-        await self.permit(self.lease)
+        return RNG.choice([None, self.lease])
 
     async def produce(self):
         value = f"{self.name}-{next(self.numbers)}"
@@ -103,7 +104,9 @@ class Worker:
 
     async def consume(self):
         try:
-            item = await result_of(self.queue.get(1.0))
+            lease = await self.any_lease()
+            queue = self.queue if lease is None else self.client.queue("jobs", lease=lease)
+            item = await result_of(queue.get(1.0))
         except TimeoutError:
             return
         condition, value = item.condition, item.value.decode()

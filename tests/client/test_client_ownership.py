@@ -326,6 +326,27 @@ def test_waiter_keeps_its_place_when_a_call_times_out(client, monkeypatch, faili
         assert (lock.revision, failures) == (before + 1, [])
 
 
+@both_recipes
+def test_key_that_a_delayed_write_creates_after_the_release_is_removed(client, monkeypatch, recipe):
+    send, delayed = client._transport.send, []
+
+    async def delay_first(endpoint, rpc, request, *arguments):
+        if rpc is rpcs.TXN and not delayed:
+            delayed.append(request)
+            raise Unavailable("timed out", grpc.StatusCode.DEADLINE_EXCEEDED)
+        return await send(endpoint, rpc, request, *arguments)
+
+    monkeypatch.setattr(client._transport, "send", delay_first)
+    with client.lease(TTL_S) as lease:
+        entry = getattr(client, recipe)("name", lease=lease)
+        for _ in range(2):
+            assert enter(entry, TIMEOUT_S)
+            assert not client.lock("name", ttl=TTL_S).acquire(0.02)
+            leave(entry)
+        assert client.call(rpcs.TXN, delayed[0]).succeeded
+        assert client.lock("name", ttl=TTL_S).acquire(TIMEOUT_S)
+
+
 def test_lease_is_held_although_its_grant_has_waited_for_the_cluster(client, clock, monkeypatch):
     send = client._transport.send
 

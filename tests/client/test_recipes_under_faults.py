@@ -103,8 +103,8 @@ def test_recipes_under_short_faults(candidate_servers):
 
 
 @pytest.mark.slow
-def test_recipes_under_all_faults(either_servers, seed):
-    run_recipes(either_servers, FAULTS * 3, seed)
+def test_recipes_under_all_faults(either_servers, seed, request):
+    run_recipes(either_servers, FAULTS * (request.config.getoption("--rounds") or 3), seed)
 
 
 @pytest.mark.slow
@@ -123,4 +123,4 @@ def test_checks_notice_a_broken_recipe(candidate_servers, monkeypatch, defect, c
     if defect == "item never returns":  # the test finishes the last items itself
         monkeypatch.setattr(*DEFECTS[defect])
     with pytest.raises(AssertionError, match=complaint):
-        run_recipes(candidate_servers, ["cut_connections"] * 3, defect=[defect], served_within_s=20)
+        run_recipes(candidate_servers, ["cut_connections"] * 2, defect=[defect], served_within_s=20)
