@@ -15,6 +15,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import hypothesis
 import pytest
 
 ROOT = str(Path(__file__).resolve().parent.parent)
@@ -25,6 +26,9 @@ if ROOT not in sys.path:
 # inherit that, and go on when the test interrupts them.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+# The same examples in each run, and no time limit for one, which a busy machine would exceed by chance.
+hypothesis.settings.load_profile("ci")
 
 import etcdpy  # noqa: E402
 from etcdpy.compilation import PURE, prefer_sources  # noqa: E402
