@@ -1,8 +1,12 @@
-"""A Docker engine for the tests, with base images made here, so that no image registry is needed."""
+"""A Docker engine for the tests, with base images made here, so that no image registry is needed.
+
+`python -m tests.docker.engine` prepares the files of the base images in advance.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import os
 import shutil
 import subprocess
@@ -14,6 +18,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.groups import sized
+from tests.support.programs import locked_cache
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -29,7 +34,18 @@ RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-de
 # Compiling takes minutes, so only `-m slow` does it.
 NO_COMPILER = f"FROM {SLIM}\nENV ETCDPY_PURE=1\n"
 # Containers reach package indexes as this machine does.
-SETTINGS = ("etc/ssl/certs/ca-certificates.crt", "etc/pip.conf")
+SETTINGS = (Path("/etc/ssl/certs/ca-certificates.crt"), Path("/etc/pip.conf"))
+# In memory, because dpkg syncs thousands of files. The arguments are files to copy. Debian's pip refuses to
+# install into the system, and that of the real images does not.
+MAKE_ARCHIVE = f"""\
+mkdir root
+mount -t tmpfs -o mode=755 tmpfs root
+debootstrap --variant=minbase --include={DEBIAN_PACKAGES} bookworm root
+rm -f root/usr/lib/python3*/EXTERNALLY-MANAGED root/var/cache/apt/archives/*.deb
+for setting; do cp "$setting" "root$setting"; done
+tar -C root -cf root.tar .
+sync root.tar
+"""
 PROGRAMS = ("debootstrap", "docker", "dockerd", "iptables")
 FORWARDING = Path("/proc/sys/net/ipv4/ip_forward")
 STOP_SECONDS = 60
@@ -66,30 +82,37 @@ def running_engine() -> Iterator[None]:
             engine = subprocess.Popen(command, stdout=log, stderr=log)
         try:
             eventually(lambda: bool(docker("version")))
-            make_base_images(directory / "root")
+            make_base_images()
             yield
         finally:
             engine.terminate()
             engine.wait(STOP_SECONDS)
 
 
-def make_base_images(root: Path) -> None:
-    """Make the images that our Dockerfile begins with, from packages of Debian."""
-    command = ["debootstrap", "--variant=minbase", f"--include={DEBIAN_PACKAGES}", "bookworm", str(root)]
-    subprocess.run(command, check=True, capture_output=True)
-    # Debian's pip refuses to install into the system, and that of the real images does not.
-    for marker in root.glob("usr/lib/python3*/EXTERNALLY-MANAGED"):
-        marker.unlink()
-    for setting in SETTINGS:
-        if Path("/", setting).exists():
-            shutil.copy(Path("/", setting), root / setting)
+def make_base_images() -> None:
+    """Make the images that our Dockerfile begins with."""
     variables = [
         f"--change=ENV {name}={value}" for name, value in os.environ.items() if name.startswith("PIP_")
     ]
-    with subprocess.Popen(["tar", "-C", str(root), "-c", "."], stdout=subprocess.PIPE) as archive:
-        subprocess.run(["docker", "import", *variables, "-", SLIM], stdin=archive.stdout, check=True)
-    shutil.rmtree(root)
+    docker("import", *variables, base_archive(), SLIM)
     docker("build", "--tag", FULL, "-", text=ADD_COMPILER if sized(False, True) else NO_COMPILER)
+
+
+def base_archive() -> Path:
+    """Return an archive of Debian with Python. It is kept until its inputs change."""
+    settings = [path for path in SETTINGS if path.exists()]
+    inputs = b"".join([MAKE_ARCHIVE.encode(), *(path.read_bytes() for path in settings)])
+    with locked_cache("debian.lock") as cache:
+        archive = cache / f"debian-{hashlib.sha256(inputs).hexdigest()[:16]}.tar"
+        if not archive.exists():
+            for outdated in cache.glob("debian-*.tar"):
+                outdated.unlink()
+            with tempfile.TemporaryDirectory(dir=cache) as directory:
+                command = ["unshare", "--mount", "sh", "-ec", MAKE_ARCHIVE, "sh", *settings]
+                done = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+                assert done.returncode == 0, f"{done.stdout[-2000:]}{done.stderr}"
+                Path(directory, "root.tar").rename(archive)
+    return archive
 
 
 def docker(*arguments: str | Path, text: str | None = None) -> str:
@@ -99,3 +122,7 @@ def docker(*arguments: str | Path, text: str | None = None) -> str:
     )
     assert done.returncode == 0, f"docker {' '.join(map(str, arguments))}: {done.stdout}{done.stderr}"
     return done.stdout.strip()
+
+
+if __name__ == "__main__":
+    print(missing_requirement() or base_archive())  # noqa: T201 - a program

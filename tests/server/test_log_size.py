@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import pytest
+
 from etcdpy.server.background.raft_snapshots import LOG_BYTES_MAX
+from tests.support.groups import sized
 from tests.support.inprocess import cluster, leader_of, put, run
 from tests.support.waiting import wait_until
 
@@ -12,9 +15,10 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 VALUE = bytes(1 << 20)
-WRITES = 2 * LOG_BYTES_MAX // len(VALUE)
+WRITES = sized(LOG_BYTES_MAX * 9 // 8, 2 * LOG_BYTES_MAX) // len(VALUE)
 
 
+@pytest.mark.sized
 def test_the_log_in_memory_is_compacted_by_size(tmp_path: Path) -> None:
     """By number, it is compacted after 10,000 entries, which could occupy 15 GB."""
 

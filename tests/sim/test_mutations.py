@@ -17,7 +17,15 @@ pytestmark = pytest.mark.patches
 # These bugs take many seeds or turns. The first only has an effect if a disconnected leader receives a read
 # between its successor's first write and its own resignation.
 RARE = frozenset(
-    {"read_without_quorum", "elect_early_without_longer_leases", "forward_revocations", "skip_term_check"}
+    {
+        "read_without_quorum",
+        "elect_early_without_longer_leases",
+        "forward_revocations",
+        "skip_term_check",
+        "forget_hard_state",
+        "flush_half_an_entry",
+        "elect_shorter_log",
+    }
 )
 
 

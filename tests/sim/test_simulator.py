@@ -13,13 +13,16 @@ import pytest
 from etcdpy.raft.messages import Entry, Ready
 from etcdpy.testing.simulation.simulator import Simulator
 from tests.sim import mutations, run
+from tests.support.groups import sized
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 
-SEEDS, TURNS = 30, 4000
+SEEDS, TURNS = sized(10, 30), 4000
+# The rarest events take dozens of seeds, so only the full form waits for them.
+MISSING_EVENTS_MAX = sized(len(run.EVENTS) // 3, 0)
 FULL_SEEDS, FULL_TURNS = 2000, 10_000
 NEW_SEEDS_SECONDS = float(os.environ.get("ETCDPY_SIM_SECONDS", "60"))
 
@@ -31,10 +34,11 @@ def check(seed: int, members: int, turns: int) -> run.Outcome:
     return outcome
 
 
+@pytest.mark.sized
 def test_clusters_are_correct_under_faults() -> None:
     outcomes = [check(seed, run.size_of(seed), TURNS) for seed in range(1, SEEDS + 1)]
     # Every change of the member changes which seeds have the rare events.
-    while run.EVENTS - set(run.events_of(outcomes)) and (seed := len(outcomes) + 1) <= 3 * SEEDS:
+    while len(missing_events(outcomes)) > MISSING_EVENTS_MAX and (seed := len(outcomes) + 1) <= 3 * SEEDS:
         outcomes.append(check(seed, run.size_of(seed), TURNS))
     # A run without events would be correct, too.
     assert sum(outcome.commits for outcome in outcomes) > SEEDS * 20
@@ -42,11 +46,11 @@ def test_clusters_are_correct_under_faults() -> None:
     assert sum(outcome.crashes for outcome in outcomes) > SEEDS
     assert sum(outcome.calls for outcome in outcomes) > SEEDS * 20
     assert not any(outcome.undecided for outcome in outcomes)
-    assert_all_events_occurred(outcomes)
+    assert len(missing_events(outcomes)) <= MISSING_EVENTS_MAX, missing_events(outcomes)
 
 
-def assert_all_events_occurred(outcomes: list[run.Outcome]) -> None:
-    assert run.EVENTS - set(run.events_of(outcomes)) == set()
+def missing_events(outcomes: list[run.Outcome]) -> frozenset[str]:
+    return run.EVENTS - set(run.events_of(outcomes))
 
 
 @pytest.mark.slow
@@ -64,7 +68,7 @@ def test_new_seeds_are_correct() -> None:
 @pytest.mark.timeout(0)
 def test_two_thousand_seeds_are_correct() -> None:
     outcomes = [check(seed, run.size_of(seed), FULL_TURNS) for seed in range(1, FULL_SEEDS + 1)]
-    assert_all_events_occurred(outcomes)
+    assert missing_events(outcomes) == set()
 
 
 def test_a_run_only_depends_on_its_seed(pytestconfig: pytest.Config) -> None:

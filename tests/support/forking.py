@@ -1,6 +1,7 @@
-"""Starts members by fork in the first group of tests, which saves half a second of imports for each.
+"""Starts members by fork, which saves half a second of imports for each.
 
-The second group starts the installed program, as do tests that change its command or Python's environment.
+Slow tests of the second group and benchmarks start the installed program, as do tests that change its command
+or Python's environment.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import sys
 from etcdpy.testing.cluster import Cluster, ClusterMember
 from etcdpy.testing.starter import Starter, can_fork
 
-from .groups import is_in_first_group
+from .groups import is_in_first_group, is_short_run
 from .programs import etcdpy_command
 
 
@@ -32,7 +33,8 @@ class ForkingCluster(Cluster):
 
     def launch(self, member: ClusterMember) -> None:
         is_usual = self.command in USUAL_COMMANDS and not member.command_prefix
-        forks = is_usual and is_in_first_group() and can_fork() and _import_settings() == _FIRST_SETTINGS
+        is_wanted = is_in_first_group() or is_short_run()
+        forks = is_usual and is_wanted and can_fork() and _import_settings() == _FIRST_SETTINGS
         self._starter = _shared_starter() if forks else None
         super().launch(member)
 

@@ -40,6 +40,7 @@ BASIC_PROGRAMS = ("sh", "env")
 
 _unmarked_test: str | None = None
 _is_full_size = False
+_is_short_run = False
 
 
 def needs(find_problem: Callable[[], str]) -> pytest.MarkDecorator:
@@ -56,13 +57,18 @@ def sized(short: int, full: int) -> int:
 
 
 def examples(full: int) -> int:
-    """Return the number of examples for a test of Hypothesis: `full` with `-m slow`, otherwise a quarter."""
-    return sized(full // 4, full)
+    """Return the number of examples for a test of Hypothesis: `full` with `-m slow`, otherwise an eighth."""
+    return sized(full // 8, full)
 
 
 def is_in_first_group() -> bool:
     """Return whether a test of the first group is running."""
     return _unmarked_test is not None
+
+
+def is_short_run() -> bool:
+    """Return whether this process runs tests, and not those of `-m slow`."""
+    return _is_short_run
 
 
 def installed_program(name: str) -> str:
@@ -84,8 +90,9 @@ def check_marker(program: str) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    global _is_full_size
+    global _is_full_size, _is_short_run
     _is_full_size = re.search(r"(?<!not )\bslow\b", config.getoption("markexpr")) is not None
+    _is_short_run = not _is_full_size
 
 
 @pytest.hookimpl(wrapper=True)

@@ -176,10 +176,10 @@ def built_naming_program() -> Path:
 
 
 @contextlib.contextmanager
-def locked_cache() -> Iterator[Path]:
-    """Lock the directory of built programs and yield it. Other processes wait for the lock."""
+def locked_cache(lock_name: str = "lock") -> Iterator[Path]:
+    """Yield the directory of built programs. Other processes with the same lock wait meanwhile."""
     CACHE.mkdir(parents=True, exist_ok=True)
-    with (CACHE / "lock").open("w") as lock:
+    with (CACHE / lock_name).open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield CACHE
 

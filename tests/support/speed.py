@@ -1,7 +1,8 @@
-"""A pytest plugin that keeps the overhead of a run low: bytecode, garbage collection, and workers."""
+"""A pytest plugin that keeps the overhead of a run low: bytecode, garbage collection, workers, and order."""
 
 from __future__ import annotations
 
+import fcntl
 import gc
 import os
 import sys
@@ -10,10 +11,15 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from collections.abc import Generator
+    from collections.abc import Collection, Generator
+    from pathlib import Path
 
 # Tests of the first group wait for elections and leases about as long as they compute.
 WAITING_WORKERS = 2
+# Tests in these directories compute and hardly wait. Those of `sim` take longest.
+COMPUTING = ("sim", "http2", "lease", "membership", "mvcc", "mvcc_watch", "raft", "server", "wal")
+# Most tests that wait for real servers are in this share of the other files, from the first one on.
+WAITING_SHARE = 0.55
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -42,3 +48,33 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.collect()
         gc.freeze()
         gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    """Let workers import a test file in turn, so that only the first one rewrites and compiles it."""
+    if not isinstance(collector, pytest.Module) or not hasattr(collector.config, "workerinput"):
+        return (yield)
+    with collector.path.open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if hasattr(config, "workerinput") and not config.getoption("markexpr"):
+        places = spread_files(dict.fromkeys(item.path for item in items))
+        items.sort(key=lambda item: places[item.path])
+
+
+def spread_files(files: Collection[Path]) -> dict[Path, tuple[float, int]]:
+    """Return a sort key for each file that puts those that compute between those that wait.
+
+    In the order of their names, all workers would wait at the same time, and later all would compute.
+    """
+    computing = [path for name in COMPUTING for path in files if path.parent.name == name]
+    others = [path for path in files if path.parent.name not in COMPUTING]
+    places = {path: (WAITING_SHARE * number / len(computing), 0) for number, path in enumerate(computing)}
+    return places | {path: (number / len(others), 1) for number, path in enumerate(others)}

@@ -14,6 +14,7 @@ from etcdpy.backend import Backend, Bucket
 from etcdpy.bolt import BoltFile, write_file, write_snapshot
 from etcdpy.utl.data_directory import STAGING_NAME, create_data_directory, resolve_layout
 from etcdpy.utl.stopped_member import read_member
+from tests.support.groups import sized
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -109,8 +110,12 @@ for step in range(1, int(sys.argv[1])):
 """
 
 
+@pytest.mark.sized
 def test_directory_is_complete_or_absent_after_a_crash_at_any_step(utl: Utl) -> None:
-    """The process ends at its n-th change of the target directory, for every n."""
+    """The process ends at its n-th change of the target directory, for every n.
+
+    Where it leaves no member, the short form repeats the restore only for every fourth n.
+    """
     snapshot = write_invalid_snapshot({}, utl.directory / "snapshot")
     done = utl.run_script(CRASH_SCRIPT, STEPS_MAX, utl.directory, snapshot)
     assert done.code == 0, done.errors
@@ -120,6 +125,8 @@ def test_directory_is_complete_or_absent_after_a_crash_at_any_step(utl: Utl) -> 
         target = utl.directory / str(step)
         if not (target / "member").exists():
             assert step < steps
+            if step % sized(4, 1):
+                continue
             utl.run_ok("snapshot", "restore", snapshot, f"--data-dir={target}")
         check_complete(target)
     assert [path.name for path in target.iterdir()] == ["member"]
