@@ -13,10 +13,12 @@ import json
 import os
 import platform
 import re
+import resource
 import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -25,6 +27,8 @@ from typing import TYPE_CHECKING
 from tests.support.scrape import scrape
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from google.protobuf.message import Message
 
     from tests.support.pki import Authority
@@ -35,7 +39,6 @@ H2LOAD_WINDOW_BITS = 30
 H2LOAD_LINE = re.compile(r"finished in ([0-9.]+)(us|ms|s|m), ([0-9.]+) req/s")
 H2LOAD_REQUESTS = re.compile(r"requests: (\d+) total, .* (\d+) succeeded")
 TLS = "https://"
-SECONDS = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0}
 
 
 class ToolMissing(Exception):
@@ -55,6 +58,9 @@ class Load:
     p99_ms: float | None = None
     p999_ms: float | None = None
     failed: int = 0
+    client_cpu_s: float = 0
+    server_cpu_start_s: float = 0
+    """The processor time that the servers had used before the first call, if their process IDs were given."""
 
 
 def tls_flags(authority: Authority, endpoint: str) -> list[str]:
@@ -80,7 +86,7 @@ def build_loadgen() -> Path:
     return binary
 
 
-def run_loadgen(endpoint: str, operation: str, **settings: int | str) -> Load:
+def run_loadgen(endpoint: str, operation: str, **settings: float | str) -> Load:
     """Run `loadgen` with `settings` as flags. It uses TLS if the endpoint begins with `https://`.
 
     Raises:
@@ -92,7 +98,7 @@ def run_loadgen(endpoint: str, operation: str, **settings: int | str) -> Load:
     return load
 
 
-def try_loadgen(endpoint: str, operation: str, **settings: int | str) -> Load:
+def try_loadgen(endpoint: str, operation: str, **settings: float | str) -> Load:
     """Run `loadgen` like `run_loadgen`, but accept failed calls."""
     flags = [f"-{name}={value}" for name, value in settings.items()]
     command = [str(build_loadgen()), f"-endpoint={endpoint}", f"-op={operation}", *flags]
@@ -107,41 +113,53 @@ def try_loadgen(endpoint: str, operation: str, **settings: int | str) -> Load:
         result["p99_ms"],
         result["p999_ms"],
         result["failed"],
+        result["client_cpu_s"],
+        result["server_cpu_start_s"],
     )
 
 
 def run_h2load(
-    endpoint: str, path: str, request: Message, *, count: int, connections: int, streams: int
+    endpoint: str,
+    path: str,
+    request: Message,
+    *,
+    count: int,
+    connections: int,
+    streams: int,
+    servers: Sequence[int],
 ) -> Load:
-    """Run `h2load` with `connections * streams` concurrent calls. It uses TLS if the endpoint begins with `https://`.
+    """Run `h2load` with `connections * streams` concurrent calls, with TLS if the endpoint has `https://`.
+
+    `servers` are the process IDs for `Load.server_cpu_start_s`.
 
     Raises:
         RuntimeError: the program or a call has failed.
     """
     if shutil.which("h2load") is None:
-        raise ToolMissing("apt-get install nghttp2-client")
+        raise ToolMissing("h2load is not installed: apt-get install nghttp2-client")
     succeeded = succeeded_calls(endpoint, path)
     with tempfile.NamedTemporaryFile(suffix=".body") as body:
         body.write(grpc_frame(request))
         body.flush()
         command = ["h2load", f"-n{count}", f"-c{connections}", f"-m{streams}", f"-d{body.name}"]
-        windows = [f"-w{H2LOAD_WINDOW_BITS}", f"-W{H2LOAD_WINDOW_BITS}"]
-        headers = ["-Hcontent-type: application/grpc", "-Hte: trailers"]
-        url = endpoint if endpoint.startswith(TLS) else f"http://{endpoint}"
-        done = subprocess.run(
-            [*command, *windows, *headers, f"{url}{path}"],
-            capture_output=True,
-            text=True,
-            timeout=RUN_SECONDS_MAX,
-            check=True,
-        )
+        command += [f"-w{H2LOAD_WINDOW_BITS}", f"-W{H2LOAD_WINDOW_BITS}"]
+        command += ["-Hcontent-type: application/grpc", "-Hte: trailers"]
+        command.append((endpoint if endpoint.startswith(TLS) else f"http://{endpoint}") + path)
+        server_cpu, client_cpu = sum(map(cpu_seconds, servers)), _children_cpu_seconds()
+        done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECONDS_MAX, check=False)
+    client_cpu = _children_cpu_seconds() - client_cpu
     finished, requests = H2LOAD_LINE.search(done.stdout), H2LOAD_REQUESTS.search(done.stdout)
     if finished is None or requests is None or requests[1] != requests[2]:
-        raise RuntimeError(f"h2load {path}: {done.stdout}")
+        raise RuntimeError(f"h2load {path}: {done.stdout}{done.stderr}")
     succeeded = succeeded_calls(endpoint, path) - succeeded
     if succeeded != count:
         raise RuntimeError(f"h2load {path}: {count - succeeded} of {count} calls failed")
-    return Load(int(requests[1]), int(requests[1]) / (float(finished[1]) * SECONDS[finished[2]]))
+    return Load(count, float(finished[3]), client_cpu_s=client_cpu, server_cpu_start_s=server_cpu)
+
+
+def _children_cpu_seconds() -> float:
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
 
 
 def succeeded_calls(endpoint: str, path: str) -> int:
@@ -159,8 +177,7 @@ def grpc_frame(request: Message) -> bytes:
 
 def cpu_seconds(pid: int) -> float:
     """Return the user and system time that all threads of a process have used."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    return time.clock_gettime(~pid << 3 | 2)  # the clock that `clock_getcpuclockid` returns on Linux
 
 
 def resident_bytes(pid: int) -> int:

@@ -15,12 +15,15 @@ import (
 	"math/rand"
 	"os"
 	"sort"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/connectivity"
 )
 
 const (
@@ -46,7 +49,11 @@ type settings struct {
 	stride      int
 	offset      int
 	skip        int
-	rate        int
+	rate        float64
+	seconds     float64
+	servers     string
+	path        string
+	body        string
 	samples     string
 	batch       int
 	lease       int64
@@ -69,6 +76,8 @@ type outcome struct {
 	P99       float64 `json:"p99_ms"`
 	P999      float64 `json:"p999_ms"`
 	Max       float64 `json:"max_ms"`
+	ClientCPU float64 `json:"client_cpu_s"`       // from the first call to the last response
+	ServerCPU float64 `json:"server_cpu_start_s"` // what the servers had used before the first call
 }
 
 // operation makes call number n with a client.
@@ -77,7 +86,7 @@ type operation func(ctx context.Context, client *clientv3.Client, n int) error
 func main() {
 	s := settings{}
 	flag.StringVar(&s.endpoint, "endpoint", "127.0.0.1:2379", "host:port of the server, or https://host:port, whose certificate is not verified")
-	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill or watch; of Kubernetes: stream, pages, update, replace, fresh or apiserver; for incidents: batch, grant, role, user or standby")
+	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill, watch or prepared; of Kubernetes: stream, pages, update, replace, fresh or apiserver; for incidents: batch, grant, role, user or standby")
 	flag.IntVar(&s.connections, "connections", 10, "client connections")
 	flag.IntVar(&s.callers, "callers", 100, "concurrent calls")
 	flag.IntVar(&s.count, "count", 10000, "total number of calls; for watch: of puts")
@@ -91,7 +100,11 @@ func main() {
 	flag.IntVar(&s.stride, "stride", 1, "key number n is n*stride+offset")
 	flag.IntVar(&s.offset, "offset", 0, "see stride")
 	flag.IntVar(&s.skip, "skip", 0, "number of random keys to skip, because an earlier run has used them")
-	flag.IntVar(&s.rate, "rate", 0, "calls per second; 0: no limit")
+	flag.Float64Var(&s.rate, "rate", 0, "calls per second; 0: no limit")
+	flag.Float64Var(&s.seconds, "seconds", 0, "start calls for so long, instead of -count calls; not for watch")
+	flag.StringVar(&s.servers, "servers", "", "process IDs of the servers, with commas, whose processor time is read before the first call")
+	flag.StringVar(&s.path, "path", "", "for -op prepared: the method, as /package.Service/Method")
+	flag.StringVar(&s.body, "body", "", "for -op prepared: the request's gRPC frame, in hexadecimal")
 	flag.StringVar(&s.samples, "samples", "", "file for one line per call: scheduled start (ns since 1970) and latency (ns)")
 	flag.IntVar(&s.batch, "batch", 128, "for -op batch: puts in each Txn")
 	flag.Int64Var(&s.lease, "lease", 0, "for -op batch: lease of the keys")
@@ -105,12 +118,17 @@ func main() {
 		standBy(s)
 		return
 	}
-	clients := connect(s)
 	var result outcome
-	if s.operation == "watch" {
-		result = fanOut(s, clients)
-	} else {
-		result = drive(s, clients, prepare(s, clients[0]))
+	switch s.operation {
+	case "watch":
+		result = fanOut(s, connectNow(s))
+	case "prepared":
+		call := preparedCall(s)
+		result = measure(s, func() outcome { return drive(s, []*clientv3.Client{nil}, call) })
+	default:
+		clients := connectNow(s)
+		call := prepare(s, clients[0])
+		result = measure(s, func() outcome { return drive(s, clients, call) })
 	}
 	result.Operation = s.operation
 	line, err := json.Marshal(result)
@@ -141,6 +159,64 @@ func connect(s settings) []*clientv3.Client {
 		clients[i] = client
 	}
 	return clients
+}
+
+// connectNow returns clients whose handshakes are complete, so that the first calls do not include them.
+func connectNow(s settings) []*clientv3.Client {
+	clients := connect(s)
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+	defer cancel()
+	for _, client := range clients {
+		client.ActiveConnection().Connect()
+	}
+	for _, client := range clients {
+		connection := client.ActiveConnection()
+		// After a failure the calls report its cause.
+		for state := connection.GetState(); state == connectivity.Idle || state == connectivity.Connecting; state = connection.GetState() {
+			if !connection.WaitForStateChange(ctx, state) {
+				stopOn(fmt.Errorf("no connection to %s", s.endpoint))
+			}
+		}
+	}
+	return clients
+}
+
+// measure adds processor times to the outcome of a run.
+func measure(s settings, run func() outcome) outcome {
+	var servers float64
+	for _, text := range strings.FieldsFunc(s.servers, func(r rune) bool { return r == ',' }) {
+		pid, err := strconv.Atoi(text)
+		stopOn(err)
+		servers += clockSeconds(int32(^pid<<3 | 2)) // what clock_getcpuclockid returns on Linux
+	}
+	before := clockSeconds(unix.CLOCK_PROCESS_CPUTIME_ID)
+	result := run()
+	result.ClientCPU, result.ServerCPU = clockSeconds(unix.CLOCK_PROCESS_CPUTIME_ID)-before, servers
+	return result
+}
+
+func clockSeconds(clock int32) float64 {
+	var now unix.Timespec
+	stopOn(unix.ClockGettime(clock, &now))
+	return time.Duration(now.Nano()).Seconds()
+}
+
+// awaitTurn returns the time from which the latency of call number n counts. With a rate, that is its scheduled start,
+// for which it waits.
+func (s settings) awaitTurn(start time.Time, n int) time.Time {
+	if s.rate == 0 {
+		return time.Now()
+	}
+	due := start.Add(time.Duration(float64(n) / s.rate * float64(time.Second)))
+	time.Sleep(time.Until(due))
+	return due
+}
+
+func (s settings) isOver(start time.Time, n int) bool {
+	if s.seconds > 0 {
+		return n > 0 && time.Since(start).Seconds() >= s.seconds
+	}
+	return n >= s.count
 }
 
 func (s settings) key(n int) string {
@@ -226,7 +302,7 @@ func prepare(s settings, first *clientv3.Client) operation {
 // sample is one call: its scheduled start in ns since 1970, and its latency from then in ns.
 type sample struct{ due, took int64 }
 
-// drive makes count calls from several goroutines, each of which takes the next number. With a rate, each call has a
+// drive makes calls from several goroutines, each of which takes the next number. With a rate, each call has a
 // scheduled start, and the latency includes the time until a goroutine is free. Otherwise a stalled server would receive
 // fewer calls, and the stall would hardly show in the latencies.
 func drive(s settings, clients []*clientv3.Client, call operation) outcome {
@@ -243,15 +319,10 @@ func drive(s settings, clients []*clientv3.Client, call operation) outcome {
 			client := clients[i%len(clients)]
 			for {
 				n := int(atomic.AddInt64(&next, 1)) - 1
-				if n >= s.count {
+				if s.isOver(start, n) {
 					return
 				}
-				began := time.Now()
-				if s.rate > 0 {
-					due := start.Add(time.Duration(n) * time.Second / time.Duration(s.rate))
-					time.Sleep(due.Sub(began))
-					began = due
-				}
+				began := s.awaitTurn(start, n)
 				ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 				err := call(ctx, client, n)
 				took := time.Since(began)
@@ -267,7 +338,7 @@ func drive(s settings, clients []*clientv3.Client, call operation) outcome {
 		}(i)
 	}
 	callers.Wait()
-	result := summarize(latencies, time.Since(start), s.count)
+	result := summarize(latencies, time.Since(start))
 	if s.samples != "" {
 		stopOn(writeSamples(s.samples, samples))
 	}
@@ -278,7 +349,7 @@ func drive(s settings, clients []*clientv3.Client, call operation) outcome {
 	return result
 }
 
-// fanOut makes count puts, each of which all watchers receive. A value begins with the time at which it was sent, from
+// fanOut makes count puts, each of which all watchers receive. A value begins with the time at which it was due, from
 // which the watchers compute the latency of the event. The rate is that of delivered events.
 func fanOut(s settings, clients []*clientv3.Client) outcome {
 	ctx, cancel := context.WithTimeout(context.Background(), fanoutTimeout)
@@ -313,29 +384,35 @@ func fanOut(s settings, clients []*clientv3.Client) outcome {
 		}(i, events)
 	}
 	created.Wait()
-	start := time.Now()
-	putAll(ctx, s, clients, began)
-	finished.Wait()
+	var took time.Duration
+	used := measure(s, func() outcome {
+		start := time.Now()
+		putAll(ctx, s, clients, began)
+		finished.Wait()
+		took = time.Since(start)
+		return outcome{}
+	})
 	for i, seen := range latencies {
 		if len(seen) != s.count {
 			stopOn(fmt.Errorf("watcher %d saw %d of %d events", i, len(seen), s.count))
 		}
 	}
-	result := summarize(latencies, time.Since(start), s.count*s.watchers)
-	result.Calls = s.count
+	result := summarize(latencies, took)
+	result.Calls, result.ClientCPU, result.ServerCPU = s.count, used.ClientCPU, used.ServerCPU
 	return result
 }
 
 func putAll(ctx context.Context, s settings, clients []*clientv3.Client, began time.Time) {
 	var next int64
 	var callers sync.WaitGroup
+	start := time.Now()
 	for i := 0; i < s.callers; i++ {
 		callers.Add(1)
 		go func(i int) {
 			defer callers.Done()
 			value := make([]byte, 8+s.valueBytes)
 			for n := int(atomic.AddInt64(&next, 1)) - 1; n < s.count; n = int(atomic.AddInt64(&next, 1)) - 1 {
-				binary.BigEndian.PutUint64(value, uint64(time.Since(began)))
+				binary.BigEndian.PutUint64(value, uint64(s.awaitTurn(start, n).Sub(began)))
 				_, err := clients[i%len(clients)].Put(ctx, s.key(n), string(value))
 				stopOn(err)
 			}
@@ -344,17 +421,18 @@ func putAll(ctx context.Context, s settings, clients []*clientv3.Client, began t
 	callers.Wait()
 }
 
-func summarize(latencies [][]time.Duration, took time.Duration, count int) outcome {
+func summarize(latencies [][]time.Duration, took time.Duration) outcome {
 	var all []time.Duration
 	for _, some := range latencies {
 		all = append(all, some...)
 	}
 	sort.Slice(all, func(i, j int) bool { return all[i] < all[j] })
+	count := len(all)
 	at := func(permille int) float64 {
-		if len(all) == 0 {
+		if count == 0 {
 			return 0
 		}
-		return float64(all[(len(all)-1)*permille/1000].Microseconds()) / 1000
+		return float64(all[(count*permille-1)/1000].Microseconds()) / 1000
 	}
 	return outcome{
 		Count: count, Calls: count, Seconds: took.Seconds(), Rate: float64(count) / took.Seconds(),

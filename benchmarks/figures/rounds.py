@@ -1,0 +1,145 @@
+"""Runs one round: each case on both servers, at their highest rate and at a given one."""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import tempfile
+import time
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from benchmarks.cases import H2loadCase
+from benchmarks.cluster import SecureCluster
+from benchmarks.tools import TLS, cpu_seconds
+from etcdpy.testing.cluster import MemberFailed
+from tests.support.quorum import MixedCluster
+
+from .summary import CANDIDATE, HALF, HIGHEST, REFERENCE
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from benchmarks.cases import Case
+    from tests.support.programs import Kind
+
+    from .setups import Setup
+
+# Offered loads besides `HALF`, as multiples of the reference's highest rate.
+LOADS = (0.25, 0.75, 1, 1.25, 1.5, 2, 2.5, 3, 4, 6)
+# A server that answers less than this share of the offered load is overloaded.
+SUSTAINED_SHARE = 0.9
+# After a run, a server is idle when it has used less than this share of a processor during one pause.
+IDLE_SHARE, IDLE_PAUSE_SECONDS, IDLE_PAUSES_MAX = 0.15, 0.02, 25
+
+
+@dataclass
+class Round:
+    """One round. `samples` gets a row for each run, and `errors` a text for each run that has failed."""
+
+    kinds: dict[str, Kind]
+    """By role, in the order in which they take their turns."""
+    seconds: float
+    directory: str | None
+    show_progress: Callable[[str], None]
+    samples: list[dict[str, Any]] = field(default_factory=list)
+    errors: list[str] = field(default_factory=list)
+
+    def run(self, setup: Setup) -> None:
+        """Start and fill a cluster of each kind, and measure all cases of the setup."""
+        try:
+            self._run(setup)
+        except (MemberFailed, RuntimeError, AssertionError, OSError) as error:
+            # A member has not started, has ended, or has no leader. The other setups and rounds still count.
+            self._record_error(f"{setup.name}: {error}")
+
+    def _record_error(self, text: str) -> None:
+        self.errors.append(text)
+        self.show_progress(f"failed: {text}")
+
+    def _run(self, setup: Setup) -> None:
+        with contextlib.ExitStack() as stack:
+            directory = stack.enter_context(
+                tempfile.TemporaryDirectory(prefix="etcdpy-bench-", dir=self.directory)
+            )
+            clusters = {}
+            for role, kind in self.kinds.items():
+                Path(directory, role).mkdir()
+                cluster_type = SecureCluster if setup.has_tls else MixedCluster
+                cluster = stack.enter_context(cluster_type(Path(directory, role), [kind] * setup.members))
+                setup.fill(cluster.leader().endpoint)
+                _wait_until_idle(_process_ids(cluster))
+                clusters[role] = cluster
+            for case in setup.cases:
+                self._compare(setup, case, clusters)
+
+    def _compare(self, setup: Setup, case: Case, clusters: dict[str, MixedCluster]) -> None:
+        targets = {role: _Target(setup, case, role, cluster) for role, cluster in clusters.items()}
+        rates = {role: self._measure(target, HIGHEST) for role, target in targets.items()}
+        self.show_progress(
+            f"{setup.name}: {case.name}: {rates[REFERENCE]:,.0f} and {rates[CANDIDATE]:,.0f} per second"
+        )
+        if not rates[REFERENCE]:
+            return
+        for target in targets.values():
+            self._measure(target, HALF, HALF * rates[REFERENCE])
+        for target in targets.values() if case in setup.swept else ():
+            for load in LOADS:
+                offered = load * rates[REFERENCE]
+                if self._measure(target, load, offered) < SUSTAINED_SHARE * offered and load > HALF:
+                    break
+
+    def _measure(self, target: _Target, load: float, offered: float = 0) -> float:
+        """Record one run and return its rate, or 0 if it has failed."""
+        case, endpoint, servers = target.case, target.endpoint, target.servers
+        try:
+            if offered:
+                done = case.offer(endpoint, servers, self.seconds, offered)
+            else:
+                done = case.run(endpoint, servers, self.seconds)
+        except (RuntimeError, subprocess.TimeoutExpired) as error:
+            self._record_error(f"{target.setup.name}: {case.name}: {self.kinds[target.role].name}: {error}")
+            return 0
+        # What a server does after its last response, such as a flush, belongs to these calls.
+        server_cpu = _wait_until_idle(servers) - done.server_cpu_start_s
+        self.samples.append(
+            {
+                "setup": target.setup.name,
+                "case": case.name,
+                "client": "h2load" if isinstance(case, H2loadCase) else "go",
+                "role": target.role,
+                "load": load,
+                "offered": round(offered, 1),
+                "rate": round(done.rate, 1),
+                "cpu_us": round(server_cpu / done.operations * 1e6, 2),
+                "client_cpu_us": round(done.client_cpu_s / done.operations * 1e6, 2),
+                "p99_ms": done.p99_ms,
+            }
+        )
+        return done.rate
+
+
+class _Target:
+    """The member that receives the calls of a case, and the processes of its cluster."""
+
+    def __init__(self, setup: Setup, case: Case, role: str, cluster: MixedCluster) -> None:
+        self.setup, self.case, self.role = setup, case, role
+        member = cluster.followers()[0] if case.at_follower else cluster.leader()
+        self.endpoint = (TLS if setup.has_tls else "") + member.endpoint
+        self.servers = _process_ids(cluster)
+
+
+def _process_ids(cluster: MixedCluster) -> list[int]:
+    return [member.process.pid for member in cluster.members if member.process is not None]
+
+
+def _wait_until_idle(servers: Sequence[int]) -> float:
+    """Wait for a short time until the servers are idle, and return the processor time that they have used."""
+    used = sum(map(cpu_seconds, servers))
+    for _ in range(IDLE_PAUSES_MAX):
+        time.sleep(IDLE_PAUSE_SECONDS)
+        before, used = used, sum(map(cpu_seconds, servers))
+        if used - before < IDLE_SHARE * IDLE_PAUSE_SECONDS * len(servers):
+            break
+    return used

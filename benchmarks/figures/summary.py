@@ -1,0 +1,94 @@
+"""Reduces the samples of all rounds to medians, ratios and curves."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass
+from statistics import median
+from typing import Any
+
+REFERENCE, CANDIDATE = ROLES = "reference", "candidate"
+# The `load` of a sample is its offered rate as a multiple of the reference's highest rate, or `HIGHEST`.
+HIGHEST, HALF = 0, 0.5
+
+
+@dataclass(frozen=True)
+class Medians:
+    """The medians of one server at one load of a case."""
+
+    offered: float
+    rate: float
+    cpu_us: float
+    client_cpu_us: float
+    p99_ms: float | None
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """One case. `medians` has for each role the figures by load."""
+
+    setup: str
+    name: str
+    client: str
+    medians: dict[str, dict[float, Medians]]
+
+    def highest(self, role: str) -> Medians:
+        return self.medians[role][HIGHEST]
+
+    def p99_at_half(self, role: str) -> float:
+        p99_ms = self.medians[role][HALF].p99_ms
+        assert p99_ms is not None, f"{self.name} has no latency"
+        return p99_ms
+
+    def curve(self, role: str) -> list[tuple[float, float]]:
+        """Return the offered rates with their p99, in rising order."""
+        points = (one for load, one in self.medians[role].items() if load != HIGHEST)
+        return sorted((one.offered, one.p99_ms) for one in points if one.p99_ms is not None)
+
+    @property
+    def ratio(self) -> float:
+        return self.highest(CANDIDATE).rate / self.highest(REFERENCE).rate
+
+    @property
+    def cores(self) -> float:
+        """The cores that the reference needs for the calls that the candidate answers with one."""
+        return self.highest(REFERENCE).cpu_us / self.highest(CANDIDATE).cpu_us
+
+    @property
+    def client_share(self) -> float:
+        """The client's part of the processor time, with the candidate."""
+        ours = self.highest(CANDIDATE)
+        return ours.client_cpu_us / (ours.client_cpu_us + ours.cpu_us)
+
+    def client_rate(self, cores: int) -> float:
+        """Return the rate at which the client alone would use all cores. h2load has one thread."""
+        return (1 if self.client == "h2load" else cores) * 1e6 / self.highest(CANDIDATE).client_cpu_us
+
+
+def compare(result: dict[str, Any]) -> list[Comparison]:
+    """Return the cases that have a highest rate and a latency for both servers, in the order of the run.
+
+    A load counts if more than half of the rounds have it. The others ended at a lower load, or have failed.
+    """
+    runs: dict[tuple[str, str, str], dict[tuple[str, float], list[dict[str, Any]]]] = {}
+    for one_round in result["rounds"]:
+        for sample in one_round["samples"]:
+            case = runs.setdefault((sample["setup"], sample["case"], sample["client"]), defaultdict(list))
+            case[sample["role"], sample["load"]].append(sample)
+    comparisons = []
+    for key, case in runs.items():
+        medians: dict[str, dict[float, Medians]] = {role: {} for role in ROLES}
+        for (role, load), samples in case.items():
+            if len(samples) > len(result["rounds"]) / 2:
+                medians[role][load] = _medians(samples)
+        if all(HIGHEST in loads and HALF in loads for loads in medians.values()):
+            comparisons.append(Comparison(*key, medians))
+    return comparisons
+
+
+def _medians(samples: list[dict[str, Any]]) -> Medians:
+    def of(name: str) -> float:
+        return float(median(sample[name] for sample in samples))
+
+    p99_ms = None if samples[0]["p99_ms"] is None else of("p99_ms")
+    return Medians(of("offered"), of("rate"), of("cpu_us"), of("client_cpu_us"), p99_ms)

@@ -1,0 +1,123 @@
+"""The arithmetic of `benchmarks.figures`, and how it writes the page."""
+
+import json
+from xml.etree import ElementTree
+
+import pytest
+
+from benchmarks import cases
+from benchmarks.figures import command, page, setups
+from benchmarks.figures.rounds import Round
+from benchmarks.figures.summary import CANDIDATE, HALF, HIGHEST, REFERENCE, compare
+from tests.support.programs import Kind
+
+PUT, GET = cases.H2LOAD_PUT.name, cases.GET_100.name
+
+
+def samples(case, role, rate, cpu_us, p99_by_load):
+    """Return what one round records for one server. The reference's highest rate is taken as 1,000."""
+    common = {"setup": "one", "case": case, "client": "h2load" if case == PUT else "go", "role": role}
+    common |= {"rate": rate, "cpu_us": cpu_us, "client_cpu_us": 10}
+    loads = {HIGHEST: None} | p99_by_load
+    return [common | {"load": load, "offered": 1000 * load, "p99_ms": p99} for load, p99 in loads.items()]
+
+
+@pytest.fixture
+def result():
+    """Three rounds, of which the last is an outlier and reaches one more load."""
+    rounds = [
+        [
+            *samples(PUT, REFERENCE, 1000, 120, {HALF: 4}),
+            *samples(PUT, CANDIDATE, 3000 * factor, 30, {HALF: 2 * factor}),
+            *samples(GET, REFERENCE, 1000, 60, {HALF: 1, 1: 50}),
+            *samples(GET, CANDIDATE, 1500 * factor, 40, {HALF: 2, 1: 3, 2: 900} | more),
+        ]
+        for factor, more in ((1, {}), (1.1, {}), (50, {3: 2000}))
+    ]
+    return {
+        "machine": {"cores": 2},
+        "names": {REFERENCE: "etcd", CANDIDATE: "etcdpy"},
+        "rounds": [{"seconds": 0.5, "errors": [], "samples": one} for one in rounds],
+    }
+
+
+@pytest.fixture
+def document(tmp_path, result):
+    path = tmp_path / "page.md"
+    marks = (
+        f"before {name}\n<!-- figures: {name} -->\nold\n<!-- end -->\n" for name in page.sections(result)
+    )
+    path.write_text("".join(marks) + "after\n")
+    return path
+
+
+def test_tables_have_medians_and_what_follows_from_them(result):
+    sections = page.sections(result)
+    assert sections["one"].splitlines()[2:] == [
+        f"| {PUT} | 1,000 | 3,300 | 3.30 | 120.0 | 30.0 | 4.0 | 2.2 | 25% | 100,000 |",
+        f"| {GET} | 1,000 | 1,650 | 1.65 | 60.0 | 40.0 | 1.0 | 2.0 | 20% | 200,000 |",
+    ]
+    assert sections["targets"].splitlines()[2:] == [
+        f"| one member: {PUT} | 3.30 | 3 | yes |",
+        "| one member, Go client: the median case | 1.65 | 2.3 | **no** |",
+        f"| one member, Go client: the worst case ({GET}) | 1.65 | 1.4 | yes |",
+        "| cases whose p99 is no higher | 1 | 2 | **no** |",
+    ]
+    assert "| one member, h2load | 4.0 | 4.0 | 4.0 |" in sections["cores"]
+    assert sections["load"].splitlines()[4:] == [
+        f"| {GET}: etcd | 1.0 | 50.0 |  |",
+        f"| {GET}: etcdpy | 2.0 | 3.0 | 900.0 |",
+    ]
+
+
+def test_case_that_failed_in_most_rounds_is_left_out_and_reported(result):
+    for one in result["rounds"][:2]:
+        del one["samples"][0]
+        one["errors"].append("refused")
+    assert [one.name for one in compare(result)] == [GET]
+    assert "Failed runs: 2." in page.sections(result)["run"]
+
+
+def test_page_is_written_from_a_saved_result(result, document, tmp_path):
+    saved = tmp_path / "result.json"
+    saved.write_text(json.dumps(result))
+    arguments = ["--from", str(saved), "--page", str(document)]
+    assert command.main(arguments) == 0
+    text = document.read_text()
+    for name, section in page.sections(result).items():
+        assert f"before {name}\n<!-- figures: {name} -->\n\n{section}\n\n<!-- end -->\n" in text
+    assert text.endswith("<!-- end -->\nafter\n")
+    assert command.main(arguments) == 0
+    assert document.read_text() == text
+
+    circles = ElementTree.parse(tmp_path / page.CHART_NAME).iterfind(".//{*}circle[@class='candidate']")
+    across, down = zip(*((float(one.get("cx")), float(one.get("cy"))) for one in circles), strict=True)
+    assert across[0] < across[1] < across[2]
+    assert down[0] > down[1] > down[2] > 0
+
+
+@pytest.mark.parametrize("mark", ["<!-- figures: three -->", "<!-- end -->"])
+def test_page_without_a_mark_is_not_changed(result, document, mark):
+    text = document.read_text().replace(mark, "", 1)
+    document.write_text(text)
+    with pytest.raises(page.MissingMark):
+        page.write(result, document)
+    assert document.read_text() == text
+
+
+def test_server_that_does_not_start_is_recorded_as_an_error(tmp_path):
+    broken = Kind("broken", ("sh", "-c", "echo no disk >&2; exit 1"))
+    current = Round({REFERENCE: broken, CANDIDATE: broken}, 0.1, str(tmp_path), lambda text: None)
+    current.run(setups.SETUPS[0])
+    assert (current.samples, current.errors) == ([], ["one: m1 has ended:\nno disk"])
+
+
+def test_rounds_are_shortened_to_fit_the_time():
+    assert command.fit_seconds(0.6, runs=200, took=190, allowed=170) == 0.5
+    assert command.fit_seconds(0.6, runs=200, took=190, allowed=-5) == command.SECONDS_MIN
+
+
+def test_each_setup_has_a_table_and_each_target_a_case():
+    assert [setup.name for setup in setups.SETUPS] == list(page.TITLES)
+    for setup, name, _ in page.CASE_TARGETS:
+        assert [len(one.cases) for one in setups.select([f"{setup}: {name}"])] == [1]
