@@ -235,7 +235,7 @@ class Helper:
             os.chdir(order["directory"])
             os.environ.clear()
             os.environ.update(order["environment"])
-            sys.argv = ["etcdpy"]
+            sys.argv = ["etcdpy", *order["arguments"]]
             gc.enable()
             code = self._program(order["arguments"])
         except BaseException:
