@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 # A put changes three rows, or two if its key is in the batch already.
 FLAGS = (
     "--heartbeat-interval=2000",
-    "--election-timeout=10000",
+    "--election-timeout=30000",
     "--unsafe-no-fsync",
     "--backend-batch-interval=1h",
     f"--backend-batch-limit={FLUSH_PUTS * 29 // 10}",
