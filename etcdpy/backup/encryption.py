@@ -25,7 +25,8 @@ class Recipients:
     """The public keys for which files are encrypted. False if there are none. Raises SettingError."""
 
     def __init__(self, texts: Iterable[str] = ()) -> None:
-        items = [item for text in texts for item in split_list(text)]
+        # An empty text, as from a variable that is not set, must not turn encryption off.
+        items = [item for text in texts for item in split_list(text) or [""]]
         self._keys = [_parse_recipient(item, number) for number, item in enumerate(items, 1)]
         self.names: tuple[str, ...] = tuple(sorted({str(key) for key in self._keys}))
 

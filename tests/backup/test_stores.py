@@ -10,6 +10,7 @@ import random
 import stat
 import sys
 import threading
+import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
@@ -377,3 +378,35 @@ def test_line_ends_and_quotes_around_keys_are_removed(refusing, monkeypatch):
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "two\nlines")
     with pytest.raises(SettingError, match="AWS_ACCESS_KEY_ID contains a control character"):
         open_store(url)
+
+
+class Answering(Refusing):
+    """Answers as S3 would, but only if the thread that waits lets this one run."""
+
+    def answer(self):
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        body = b"<R><UploadId>1</UploadId><ETag>1</ETag><Deleted><Key>a</Key></Deleted></R>"
+        if "delete" in self.path:
+            body = b"<R><Deleted><Key>a</Key></Deleted></R>"
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.send_header("ETag", "1")
+        self.end_headers()
+        time.sleep(0.005)  # the body is awaited in a call of its own
+        self.wfile.write(body)
+
+    do_GET = do_PUT = do_POST = do_DELETE = answer  # noqa: N815
+
+
+def test_other_threads_run_while_a_request_waits(refusing):
+    """Otherwise a slow store would stop a member's event loop."""
+    refusing.RequestHandlerClass = Answering
+    store = open_store(f"s3://bucket?endpoint=http://127.0.0.1:{refusing.server_port}")
+    assert store.create("a", b"data")
+    assert store.read("a").startswith(b"<R>")
+    assert (store.folders(), list(store.files("t"))) == ([], [])
+    store.delete("a")
+    upload = store.upload("a")
+    for _ in range(4):
+        upload.write(bytes(PART_BYTES))
+    upload.finish()
