@@ -3,6 +3,7 @@
 #   docker compose exec m1 etcdctl --endpoints=m1:2379,m2:2379,m3:2379 endpoint status
 #
 # The same `up --wait` replaces a member that has lost its volume (docs/operate/replace.md).
+# deploy/compose/backup.yml adds a continuous backup (docs/operate/drills.md).
 # With ETCDPY_PUBLISH_IP=127.0.0.1, only this machine reaches the ports.
 #
 # Without Docker the same cluster is `python -m etcdpy.testing.cluster`.

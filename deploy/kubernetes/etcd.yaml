@@ -108,6 +108,12 @@ spec:
             esac
           fi
           exec etcd
+        # ETCD_BACKUP_URL, ETCD_BACKUP_RECIPIENT and the credentials of the store, if you create this Secret
+        # (docs/operate/drills.md).
+        envFrom:
+        - secretRef:
+            name: etcd-backup
+            optional: true
         env:
         - name: ETCD_NAME
           valueFrom:

@@ -9,7 +9,7 @@ from typing import Any
 import yaml
 
 DEPLOY = Path(__file__).parent.parent.parent / "deploy"
-MANIFESTS = sorted(path for path in DEPLOY.glob("*/*.yaml") if path.parent.name in ("kubernetes", "kubeadm"))
+MANIFESTS = sorted(DEPLOY.glob("*/*.yaml"))
 
 
 def objects(path: Path) -> dict[tuple[str, str], Any]:

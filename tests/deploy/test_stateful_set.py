@@ -10,11 +10,13 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from etcdpy.backup.encryption import generate_identity
 from etcdpy.client import Client, Tls
+from tests.backup import drill
 from tests.deploy.manifests import DEPLOY, environment, objects, probe_port, stateful_set
 from tests.support.groups import needs
 from tests.support.pki import Authority
@@ -52,12 +54,14 @@ class Pod:
         self.data = directory / name
         self._log = directory / f"{name}.log"
         self._prefix = (*WITH_HOSTS, str(directory / "hosts"))
-        replacements = {"0.0.0.0": address, "/var/lib/etcd": str(self.data), "/etc/etcd": f"{directory}/pki"}
+        self._replacements = {
+            "0.0.0.0": address,
+            "/var/lib/etcd": str(self.data),
+            "/etc/etcd": f"{directory}/pki",
+        }
         self._environment = clean_environment(PATH=f"{directory / 'bin'}:/usr/sbin:/usr/bin:/sbin:/bin")
         for variable, value in environment(CONTAINER, name).items():
-            for old, new in replacements.items():
-                value = value.replace(old, new)
-            self._environment[variable] = value
+            self._environment[variable] = self._with_own_paths(value)
         self.peer_url = self._environment["ETCD_INITIAL_ADVERTISE_PEER_URLS"]
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -74,6 +78,20 @@ class Pod:
         if self._process is not None:
             self._process.kill()
             self._process.wait(SECONDS_MAX)
+
+    def run_job(self, container: Any, **variables: str) -> subprocess.CompletedProcess[str]:
+        """Run another container with the volumes of this pod."""
+        self.data.mkdir(exist_ok=True)
+        command = [self._with_own_paths(part) for part in container["command"] + container["args"]]
+        job_environment = clean_environment(
+            PATH=f"{ETCDPYUTL.parent}:{self._environment['PATH']}", **variables
+        )
+        return subprocess.run(command, env=job_environment, capture_output=True, text=True, check=False)
+
+    def _with_own_paths(self, text: str) -> str:
+        for old, new in self._replacements.items():
+            text = text.replace(old, new)
+        return text
 
     def lose_data(self) -> None:
         self.stop()
@@ -207,3 +225,37 @@ def test_cluster_is_recovered_from_one_pod(pods: list[Pod], client: Client) -> N
     assert not mark.exists()
     assert len(client.member_list()) == 3
     assert client.get("greeting").value == b"hello"
+
+
+@pytest.mark.slow
+def test_cluster_is_restored_from_its_archive(pods: list[Pod], client: Client, tmp_path: Path) -> None:
+    private, public = generate_identity()
+    secret = {"ETCD_BACKUP_URL": (tmp_path / "archive").as_uri(), "ETCD_BACKUP_RECIPIENT": public}
+    job = objects(DEPLOY / "restore/job.yaml")["Job", "etcd-restore"]["spec"]["template"]["spec"]
+    (container,) = job["containers"]
+    assert container["envFrom"][0]["secretRef"]["name"] == CONTAINER["envFrom"][0]["secretRef"]["name"]
+    for pod in pods[:3]:
+        pod.stop()
+        pod.start(**secret)
+        pod.wait_ready()
+    eventually(lambda: bool(client.put("greeting", "archived")))
+    drill.wait_until_archived(secret["ETCD_BACKUP_URL"], client.get("greeting").header.revision)
+    for pod in pods[:3]:
+        pod.stop()
+
+    assert "--identity" in pods[0].run_job(container, **secret).stderr
+    assert [path.name for path in pods[0].data.iterdir()] == ["data"]
+    (tmp_path / "pki/key.txt").write_text(private)
+    done = pods[0].run_job(container, **secret)
+    assert (done.returncode, done.stdout.split()[:1]) == (0, ["Restored"]), done.stderr
+    assert len(list(pods[0].data.glob("data.before-*/member"))) == 1
+
+    for pod in pods[1:3]:
+        pod.lose_data()
+    for pod in pods[:3]:
+        pod.start(ETCDCTL_COMMAND_TIMEOUT="1s", **secret)
+    for pod in pods[:3]:
+        pod.wait_ready()
+    assert len(client.member_list()) == 3
+    assert client.get("greeting").value == b"archived"
+    drill.wait_until_archived(secret["ETCD_BACKUP_URL"], 1_000_000_000)

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import subprocess
 from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.backup.encryption import generate_identity
 from etcdpy.client import Client, prefix
+from tests.backup import drill
 from tests.docker.engine import ROOT, SLIM, docker, missing_requirement, running_engine
 from tests.support.groups import needs
 from tests.support.waiting import eventually
@@ -38,9 +41,9 @@ def _image() -> Iterator[None]:
         yield
 
 
-def shell(command: str) -> str:
+def shell(command: str, directory: Path = ROOT) -> str:
     """Run a command as README shows it."""
-    done = subprocess.run(command, shell=True, cwd=ROOT, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, shell=True, cwd=directory, capture_output=True, text=True, check=False)
     assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
     return done.stdout
 
@@ -57,7 +60,7 @@ def test_image_has_only_what_a_member_needs() -> None:
     sizes = [int(docker("image", "inspect", "--format={{.Size}}", image)) for image in ("etcdpy", SLIM)]
     assert sizes[0] - sizes[1] < 120 * MEGABYTE
     listing = docker("run", "--rm", "etcdpy", "sh", "-c", "ls /opt/etcdpy/lib/python3*/site-packages")
-    assert "etcdpy" in listing.split()
+    assert {"etcdpy", "obstore", "pyrage"} <= set(listing.split())
     assert {"mypy", "pip", "pytest", "setuptools"}.isdisjoint(listing.split())
 
 
@@ -168,6 +171,32 @@ def test_cluster_is_recovered_from_one_volume_and_from_a_backup(tmp_path: Path) 
     (commands,) = re.findall(r"docker compose down --volumes\n[^`]+", page)
     shell("set -e\n" + commands.replace("backup.db", str(tmp_path / "backup.db")))
     check_kept()
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("project")
+def test_cluster_is_restored_from_its_archive(tmp_path: Path) -> None:
+    """The commands of the manual run in a directory of their own, because they create files."""
+    section = (ROOT / "docs/operate/drills.md").read_text().partition("## Docker Compose")[2]
+    turn_on, restore, *_ = re.findall(r"```sh\n([^`]+)", section)
+    shutil.copy(ROOT / "docker-compose.yml", tmp_path)
+    shutil.copytree(ROOT / "deploy/compose", tmp_path / "deploy/compose")
+    private, public = generate_identity()
+    (tmp_path / "key.txt").write_text(private)
+    (tmp_path / "backup.env").write_text(f"ETCD_BACKUP_RECIPIENT={public}\n")
+    url = (tmp_path / "backup").as_uri()
+    shell(f"set -e\n{turn_on}", tmp_path)
+    drill.wait_until_archived(url, 1)
+    with Client(ENDPOINTS) as client:
+        put(client, "kept")
+        header = client.get("kept").header
+    drill.wait_until_archived(url, header.revision)
+    docker("compose", "kill")
+    shell(restore, tmp_path)
+    check_kept()
+    with Client(ENDPOINTS) as client:
+        assert client.get("kept").header.cluster_id != header.cluster_id
+    drill.wait_until_archived(url, 1_000_000_000)
 
 
 @pytest.mark.slow

@@ -1,0 +1,78 @@
+# Restores the member etcd-0 of ../kubernetes/etcd.yaml from its continuous backup. The other pods then join it.
+# docs/operate/drills.md has the steps; the StatefulSet must be scaled to 0.
+#
+# The claim is the one that the StatefulSet creates. It is listed here for the case that it is lost.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: data-etcd-0
+  namespace: etcd
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests:
+      storage: 8Gi
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: etcd-restore
+  namespace: etcd
+spec:
+  backoffLimit: 0
+  template:
+    spec:
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 2379
+        runAsGroup: 2379
+        fsGroup: 2379
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+      - name: restore
+        image: etcdpy
+        imagePullPolicy: IfNotPresent
+        # The member's old data, if there is any, is moved aside only after the restore has succeeded.
+        command:
+        - sh
+        - -euc
+        - |
+          if [ -f /etc/etcd/key.txt ]; then set -- "$@" --identity=/etc/etcd/key.txt; fi
+          cd /var/lib/etcd
+          peer=https://etcd-0.etcd.etcd.svc:2380
+          etcdpyutl backup restore "$ETCD_BACKUP_URL" "$@" --data-dir=restored --name=etcd-0 \
+            --initial-cluster="etcd-0=$peer" --initial-advertise-peer-urls="$peer"
+          if [ -e data ]; then mv data "data.before-`date +%Y%m%d-%H%M%S`"; fi
+          mv restored data
+          sync .
+        - restore
+        # Without arguments, the newest state. For example: [--timeline=ID, "--time=2026-12-24T10:00:00Z"]
+        args: []
+        envFrom:
+        - secretRef:
+            name: etcd-backup
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
+        volumeMounts:
+        - name: data
+          mountPath: /var/lib/etcd
+        - name: identity
+          mountPath: /etc/etcd
+          readOnly: true
+      volumes:
+      - name: data
+        persistentVolumeClaim:
+          claimName: data-etcd-0
+      - name: identity
+        secret:
+          secretName: etcd-backup-identity
+          optional: true
+          defaultMode: 0440
