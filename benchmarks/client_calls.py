@@ -64,7 +64,9 @@ async def measure(clients: dict, operation: str, callers: int, options: argparse
         name: {
             "calls_per_s": round(statistics.median(rates[name])),
             "client_cpu_us": round(statistics.median(costs[name]) * 1e6),
-            "ratio": round(statistics.median(a / b for a, b in zip(rates[name], rates["aetcd"], strict=True)), 2),
+            "ratio": round(
+                statistics.median(a / b for a, b in zip(rates[name], rates["aetcd"], strict=True)), 2
+            ),
         }
         for name in clients
     }

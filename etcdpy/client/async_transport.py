@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 import grpc.aio
 
 from etcdpy.client import forks
+from etcdpy.client.direct_calls import DirectMethod, rpc_error
 from etcdpy.client.errors import Closed
 from etcdpy.client.routes import RETIRE_S, Routes
 
@@ -31,6 +32,7 @@ T = TypeVar("T")
 
 # With this text, `grpc.aio` reports a request that it could not send because the stream had already ended.
 _STREAM_ENDED_TEXT: Final = "Internal error from Core"
+_CLOSED_TEXT: Final = "Channel closed!"
 # How long closing a client waits for the removal of lock keys whose tasks were cancelled.
 SHIELDED_WAIT_S: Final = 2.0
 
@@ -117,7 +119,9 @@ class AsyncTransport:
         self._retired: list[grpc.aio.Channel] = []
         """Channels that get no new calls. Their streams go on."""
         self._channels: dict[Endpoint, grpc.aio.Channel] = {}
-        self._methods: dict[tuple[Endpoint, Any], Any] = {}
+        self._methods: dict[tuple[str, Any], Any] = {}
+        """By the endpoint's text, which is quicker to hash than the endpoint, and the RPC."""
+        self._direct_calls: set[Any] = set()
         self._is_closed = False
         self._tasks: set[asyncio.Task[None]] = set()
         self._shielded: set[asyncio.Task[None]] = set()
@@ -126,6 +130,8 @@ class AsyncTransport:
     def after_fork(self) -> None:
         """Leave the parent's channels and tasks alone."""
         forks.abandon(*self._channels.values(), *self._retired, self._routes, *self._tasks, *self._shielded)
+        forks.abandon(*self._direct_calls)
+        self._direct_calls.clear()
         self._routes, self._retired = Routes(self._settings), []
         self._channels, self._methods, self._tasks, self._shielded = {}, {}, set(), set()
 
@@ -137,20 +143,21 @@ class AsyncTransport:
         timeout: float | None,
         metadata: Metadata,
     ) -> Response:
-        method = await self._method(endpoint, rpc, "unary_unary")
+        method = self._cached_method(endpoint, rpc) or await self._method(endpoint, rpc, "unary_unary")
         try:
-            return cast("Response", await method(request, timeout=timeout, metadata=metadata))
+            response: Response = await method(request, timeout=timeout, metadata=metadata)
         except asyncio.CancelledError:
             # `grpc.aio` raises this also when the channel is closed. The caller must learn that the request
             # may have been sent, so raise what the blocking channels raise.
             task = asyncio.current_task()
             if not self._is_closed or (task is not None and task.cancelling()):
                 raise
-            empty = grpc.aio.Metadata()
-            raise grpc.aio.AioRpcError(grpc.StatusCode.CANCELLED, empty, empty, "Channel closed!") from None
+            raise rpc_error(grpc.StatusCode.CANCELLED, _CLOSED_TEXT) from None
         except grpc.RpcError as error:
             if not await self._has_found_tunnel(endpoint, error):
                 raise self._routes.explain(endpoint, error) from None
+        else:
+            return response
         return await self.send(endpoint, rpc, request, timeout, metadata)  # the request was not sent
 
     async def receive(
@@ -242,6 +249,8 @@ class AsyncTransport:
         channels = [*self._channels.values(), *self._retired]
         self._channels, self._retired = {}, []
         self._methods.clear()
+        for call in list(self._direct_calls):
+            call.cancel(_CLOSED_TEXT)
         for channel in channels:
             await channel.close()
         self._routes.close()
@@ -258,7 +267,7 @@ class AsyncTransport:
     def _retire_outdated(self) -> None:
         for endpoint in self._routes.take_outdated() & self._channels.keys():
             self._retired.append(self._channels.pop(endpoint))
-            self._methods = {key: one for key, one in self._methods.items() if key[0] != endpoint}
+            self._methods = {key: one for key, one in self._methods.items() if key[0] != endpoint.text}
             self.run_in_background(self._close_if_failing(self._retired[-1]), "retire")
 
     async def _close_if_failing(self, channel: grpc.aio.Channel) -> None:
@@ -268,19 +277,25 @@ class AsyncTransport:
             self._retired.remove(channel)
             await channel.close()
 
-    async def _method(self, endpoint: Endpoint, rpc: Any, shape: str) -> Any:
+    def _cached_method(self, endpoint: Endpoint, rpc: Any) -> Any:
         forks.reset_if_forked()
         if time.monotonic() >= self._routes.check_at:
             self._retire_outdated()
-        method = self._methods.get((endpoint, rpc))
+        return self._methods.get((endpoint.text, rpc))
+
+    async def _method(self, endpoint: Endpoint, rpc: Any, shape: str) -> Any:
+        method = self._cached_method(endpoint, rpc)
         if method is None:
             make = getattr(await self._channel(endpoint), shape)
             method = make(
                 rpc.path,
                 request_serializer=rpc.request.SerializeToString,
                 response_deserializer=rpc.response.FromString,
+                _registered_method=True,  # as generated stubs do; the path is prepared once
             )
-            self._methods[endpoint, rpc] = method
+            if shape == "unary_unary" and DirectMethod.can_replace(method):
+                method = DirectMethod(method, rpc, self._direct_calls).call
+            self._methods[endpoint.text, rpc] = method
         return method
 
     async def _channel(self, endpoint: Endpoint) -> grpc.aio.Channel:

@@ -91,7 +91,7 @@ class Caller:
         It has the same connections, and all these callers leave an endpoint together when it fails.
         """
         caller = copy.copy(self)
-        caller._metadata = metadata
+        caller._metadata = tuple(metadata)
         return caller
 
     def with_namespace(self, prefix: bytes) -> Caller:
@@ -187,36 +187,42 @@ class Caller:
             request = self.namespace.enter_copy(request)
         if repeatable is None:
             repeatable = getattr(rpc, "repeatable", False)
-        attempts = Attempts(repeatable=repeatable, has_user=self.settings.user is not None)
-        backoff = self.new_backoff(fixed)
+        has_user = self.settings.user is not None
+        attempts: Attempts | None = None  # most calls succeed at once and need neither of these
+        backoff: Backoff | None = None
         try:
             while True:
-                target = fixed or self.current_endpoint
-                token = await self._token_for(rpc, deadline)
-                metadata = self.metadata(token=token)
+                target = fixed or self._endpoints[0]
+                token = await self._token_for(rpc, deadline) if has_user or self.settings.token else ""
+                metadata = self.metadata(token=token) if token else self._metadata
                 try:
-                    response = await self._attempt(target, rpc, request, _left(deadline), metadata)
+                    if isinstance(rpc, rpcs.UnaryRpc):
+                        response = await self.transport.send(target, rpc, request, _left(deadline), metadata)
+                    else:
+                        response = await self._first_response(target, rpc, request, _left(deadline), metadata)
                 except (grpc.RpcError, Unavailable, ValueError) as raw:
                     error = self._error_of_attempt(raw, deadline)
                 else:
                     if self.namespace is not None:
                         self.namespace.leave(response)
                     return response
+                attempts = attempts or Attempts(repeatable=repeatable, has_user=has_user)
+                backoff = backoff or self.new_backoff(fixed)
                 await self._prepare_retry(error, attempts.decide(error), target, token, backoff, deadline)
         except EtcdError as last:
-            last.maybe_applied = attempts.maybe_executed and (writes or not repeatable)
+            last.maybe_applied = (
+                attempts is not None and attempts.maybe_executed and (writes or not repeatable)
+            )
             raise
 
-    async def _attempt(
+    async def _first_response(
         self,
         target: Endpoint,
-        rpc: rpcs.UnaryRpc[Request, Response] | rpcs.BidirectionalRpc[Request, Response],
+        rpc: rpcs.BidirectionalRpc[Request, Response],
         request: Request,
         timeout: float | None,
         metadata: Metadata,
     ) -> Response:
-        if isinstance(rpc, rpcs.UnaryRpc):
-            return await self.transport.send(target, rpc, request, timeout, metadata)
         stream = await self.transport.open_stream(target, rpc, metadata, timeout)
         try:
             stream.send(request)

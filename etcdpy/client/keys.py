@@ -12,6 +12,7 @@ Key = str | bytes
 
 # etcd's range end for all keys from the start on.
 _TO_THE_END: Final = b"\0"
+_BYTES_LIKE: Final = (bytes, bytearray, memoryview)
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +56,7 @@ def as_bytes(key: Key) -> bytes:
     given: object = key
     if isinstance(given, str):
         return given.encode()
-    if isinstance(given, bytes | bytearray | memoryview):
+    if isinstance(given, _BYTES_LIKE):
         return bytes(given)
     raise TypeError(f"keys and values are str or bytes, not {type(given).__name__}")
 

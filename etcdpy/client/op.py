@@ -101,23 +101,30 @@ def get(
     key, range_end = bounds(keys)
     if sort_by and sort_by not in _SORT_TARGETS:
         raise ValueError(f"`sort_by` is one of {', '.join(_SORT_TARGETS)}, not {sort_by!r}")
-    is_sorted = sort_by is not None or descending
-    order = pb.RangeRequest.DESCEND if descending else pb.RangeRequest.ASCEND
-    request = pb.RangeRequest(
-        key=key,
-        range_end=range_end,
-        limit=limit,
-        revision=revision,
-        sort_order=order if is_sorted else pb.RangeRequest.NONE,
-        sort_target=_SORT_TARGETS[sort_by or "key"],
-        serializable=serializable,
-        keys_only=keys_only,
-        count_only=count_only,
-        min_mod_revision=min_mod_revision,
-        max_mod_revision=max_mod_revision,
-        min_create_revision=min_create_revision,
-        max_create_revision=max_create_revision,
-    )
+    # Each field takes time, also with its default value, so the rare ones are set only if they are used.
+    request = pb.RangeRequest(key=key, range_end=range_end)
+    if limit or revision or serializable or keys_only or count_only:
+        request.MergeFrom(
+            pb.RangeRequest(
+                limit=limit,
+                revision=revision,
+                serializable=serializable,
+                keys_only=keys_only,
+                count_only=count_only,
+            )
+        )
+    if sort_by is not None or descending:
+        request.sort_order = pb.RangeRequest.DESCEND if descending else pb.RangeRequest.ASCEND
+        request.sort_target = _SORT_TARGETS[sort_by or "key"]
+    if min_mod_revision or max_mod_revision or min_create_revision or max_create_revision:
+        request.MergeFrom(
+            pb.RangeRequest(
+                min_mod_revision=min_mod_revision,
+                max_mod_revision=max_mod_revision,
+                min_create_revision=min_create_revision,
+                max_create_revision=max_create_revision,
+            )
+        )
     return KeyOperation(rpcs.RANGE, request, get_result, writes=False)
 
 

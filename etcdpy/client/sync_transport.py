@@ -90,7 +90,8 @@ class SyncTransport:
         self._retired: list[grpc.Channel] = []
         """Channels that get no new calls. Their streams go on."""
         self._channels: dict[Endpoint, grpc.Channel] = {}
-        self._methods: dict[tuple[Endpoint, Any], Any] = {}
+        self._methods: dict[tuple[str, Any], Any] = {}
+        """By the endpoint's text, which is quicker to hash than the endpoint, and the RPC."""
         self._closing = threading.Event()
         self._lock = forks.new_lock()
         self._callbacks: dict[threading.Thread, float] = {}
@@ -218,7 +219,7 @@ class SyncTransport:
         with self._lock:
             for endpoint in self._routes.take_outdated() & self._channels.keys():
                 self._retired.append(self._channels.pop(endpoint))
-                self._methods = {key: one for key, one in self._methods.items() if key[0] != endpoint}
+                self._methods = {key: one for key, one in self._methods.items() if key[0] != endpoint.text}
                 self.run_in_background(self._close_if_failing(self._retired[-1]), "retire")
 
     async def _close_if_failing(self, channel: Any) -> None:
@@ -235,14 +236,15 @@ class SyncTransport:
         forks.reset_if_forked()
         if time.monotonic() >= self._routes.check_at:
             self._retire_outdated()
-        method = self._methods.get((endpoint, rpc))
+        method = self._methods.get((endpoint.text, rpc))
         if method is None:
             with self._lock:
                 make = getattr(self._channel(endpoint), shape)
-                method = self._methods[endpoint, rpc] = make(
+                method = self._methods[endpoint.text, rpc] = make(
                     rpc.path,
                     request_serializer=rpc.request.SerializeToString,
                     response_deserializer=rpc.response.FromString,
+                    _registered_method=True,  # as generated stubs do; the path is prepared once
                 )
         return method
 

@@ -1,0 +1,79 @@
+"""A fast path for the unary calls of `AsyncClient`: they run in the caller's task.
+
+`grpc.aio` starts a task for each call, which takes two more turns of the event loop. This module calls the
+layer below it. That layer is private, so other releases of grpcio than the known ones use the public way.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any, Final
+
+import grpc
+import grpc.aio
+from google.protobuf.message import DecodeError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from google.protobuf.message import Message
+
+    from etcdpy.client.rpcs import UnaryRpc
+    from etcdpy.client.transport import Metadata
+
+# Raise the second one when the tests of the client pass with a newer release.
+VERSION_MIN: Final = (1, 80)
+VERSION_MAX: Final = (1, 86)
+_CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
+
+
+class DirectMethod:
+    """Does what a `grpc.aio.UnaryUnaryMultiCallable` does.
+
+    Args:
+        method: the public object, whose channel and path are used.
+        rpc: has the types of the messages.
+        running: holds the calls in progress, because closing the channel does not cancel them.
+    """
+
+    def __init__(self, method: Any, rpc: UnaryRpc[Any, Any], running: set[Any]) -> None:
+        self._start = method._channel.call
+        self._path = method._method
+        self._handle = (method._registered_call_handle,) if hasattr(method, "_registered_call_handle") else ()
+        self._encode = rpc.request.SerializeToString
+        self._parse: Callable[[bytes], Message] = rpc.response.FromString
+        self._running = running
+
+    @staticmethod
+    def can_replace(method: Any) -> bool:
+        """Return whether grpcio is a known release, and no tracing library has added interceptors."""
+        version = tuple(int(part) for part in grpc.__version__.split(".")[:2])
+        return VERSION_MIN <= version <= VERSION_MAX and not getattr(method, "_interceptors", True)
+
+    async def call(self, request: Message, *, timeout: float | None, metadata: Metadata) -> Message:
+        """Send a request and return its response. Raises `grpc.aio.AioRpcError`."""
+        encoded = self._encode(request)
+        deadline = None if timeout is None else time.time() + timeout  # noqa: TID251 - grpcio's clock
+        call = self._start(self._path, deadline, None, None, *self._handle)
+        self._running.add(call)
+        try:
+            response = await call.unary_unary(encoded, metadata)
+        except BaseException:
+            if call in self._running:  # not in a child process, which leaves its parent's calls alone
+                call.cancel("Locally cancelled by application!")
+            raise
+        finally:
+            self._running.discard(call)
+        if not call.is_ok():
+            status = await call.status()
+            raise rpc_error(_CODES.get(status.code(), grpc.StatusCode.UNKNOWN), status.details())
+        try:
+            return self._parse(response)
+        except (DecodeError, TypeError):  # TypeError: the status was OK, but there was no message
+            raise rpc_error(grpc.StatusCode.INTERNAL, "Exception deserializing response!") from None
+
+
+def rpc_error(code: grpc.StatusCode, text: str) -> Exception:
+    """Return the exception with which `grpc.aio` reports a status."""
+    error: Exception = grpc.aio.AioRpcError(code, grpc.aio.Metadata(), grpc.aio.Metadata(), text)
+    return error
