@@ -12,7 +12,7 @@ import pytest
 ROOT = Path(__file__).resolve().parent.parent
 FOLDERS = ("", "docs/", "docs/*/", "deploy/", "deploy/*/")
 PAGES = sorted(path.relative_to(ROOT) for folder in FOLDERS for path in ROOT.glob(f"{folder}*.md"))
-PATH = re.compile(r"`((?:tests|benchmarks|etcdpy|docs|protos)/[\w./*-]+)")
+PATH = re.compile(r"`((?:tests|benchmarks|examples|etcdpy|docs|protos)/[\w./*-]+)")
 FUNCTION_LINK = re.compile(r"\[`([\w.]+)`\]\(((?:\.\./)*etcdpy/[\w/]+\.py)\)")
 PAGE_LINK = re.compile(r"\]\(([\w./-]+\.md)(?:#([\w-]+))?\)")
 

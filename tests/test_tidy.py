@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 ROOT = Path(__file__).resolve().parent.parent
 FUNCTION_LINES_MAX, FILE_LINES_MAX = 70, 800
-FOLDERS = ("etcdpy", "protos", "tests", "benchmarks")
+FOLDERS = ("etcdpy", "protos", "tests", "benchmarks", "examples")
 GENERATED = re.compile(r"_pb2\.pyi?$")
 UNNUMBERED = re.compile(r"\b(TODO|FIXME|XXX)\b(?!\(\d+\))")
 SYNC_MODULE, SYNCS = Path("etcdpy/fsync.py"), ("fsync", "fdatasync", "F_FULLFSYNC")
