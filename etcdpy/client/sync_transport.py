@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import os
 import queue
+import sys
 import threading
 import time
 from functools import partial
@@ -149,6 +150,7 @@ class SyncTransport:
         metadata: Metadata,
         timeout: float | None = None,
     ) -> SyncStream[Request, Response]:
+        _report_unprepared_gevent()
         method = self._method(endpoint, rpc, "stream_stream")
         return SyncStream(method, metadata, timeout, partial(self._examine, endpoint))
 
@@ -264,3 +266,13 @@ class SyncTransport:
                 if self.on_channel is not None:
                     self.on_channel()
             return channel
+
+
+def _report_unprepared_gevent() -> None:
+    """Log the remedy if waiting for a stream is about to stop the whole program."""
+    monkey = sys.modules.get("gevent.monkey")
+    if monkey and monkey.is_module_patched("threading") and "grpc.experimental.gevent" not in sys.modules:
+        logging.getLogger("etcdpy.client").error(
+            "under gevent, a watch, view or lease blocks all greenlets unless the program first calls "
+            "grpc.experimental.gevent.init_gevent()"
+        )

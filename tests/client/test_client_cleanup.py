@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import sys
 import threading
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 from etcdpy.client import AsyncClient, Client
@@ -64,3 +66,12 @@ def test_waits_that_time_out_leave_no_futures() -> None:
         assert counts[0] == counts[-1]  # a task keeps the future for which it has waited last
 
     asyncio.run(scenario())
+
+
+def test_stream_under_gevent_logs_the_missing_preparation(shared_server, monkeypatch, caplog):
+    monkeypatch.setitem(sys.modules, "gevent.monkey", SimpleNamespace(is_module_patched=lambda name: True))
+    for errors in (1, 0):
+        caplog.clear()
+        with Client(shared_server.endpoint) as client, client.watch("k"):
+            assert caplog.text.count("init_gevent()") == errors
+        monkeypatch.setitem(sys.modules, "grpc.experimental.gevent", SimpleNamespace())
