@@ -35,7 +35,7 @@ class Calls:
 
     @property
     def endpoints(self) -> tuple[str, ...]:
-        """The endpoints, as they were given to the client."""
+        """The endpoints, beginning with the one in use; also those that `follow_members` has added."""
         return self._caller.endpoints
 
     def within(self, timeout: float | None) -> Self:

@@ -166,7 +166,7 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
         raise conflict()
 
     def close(self) -> None:
-        """End all calls and watches and close the connections."""
+        """End all calls, watches and renewals and close the connections, also for copies of this client."""
         self._close_streams()
         self._transport.close()
 
@@ -266,7 +266,7 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
         raise conflict()
 
     async def close(self) -> None:
-        """End all calls and watches and close the connections."""
+        """End all calls, watches and renewals and close the connections, also for copies of this client."""
         await self._transport.finish_shielded()
         self._close_streams()
         await self._transport.close()

@@ -49,7 +49,14 @@ class Member:
 
 @dataclass(slots=True)
 class Status:
-    """The status of one member. Sizes are in bytes; `leader` is a member id, 0 for none."""
+    """The status of one member. Sizes are in bytes.
+
+    Attributes:
+        db_size, db_size_in_use: of the database file, and of its part that `defragment` would keep.
+        leader: the id of the leader, as far as this member knows; 0 for none.
+        raft_index, raft_applied_index: the last committed entry of the log, and the last applied one.
+        errors: the active alarms, and the lack of a leader.
+    """
 
     header: Header
     version: str
@@ -82,7 +89,7 @@ class HashKv:
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
-    """An active alarm."""
+    """An active alarm. Until `disarm` ends it, the cluster refuses puts."""
 
     member_id: int
     kind: AlarmKind

@@ -80,6 +80,9 @@ class KvCalls(Calls):
         Each page of `page_size` keys is a separate call that can move to another endpoint, so that reading
         millions of keys survives the failure of a member.
 
+        Args:
+            revision, serializable, keys_only: as for `get`.
+
         Raises:
             CompactedError: the revision was compacted before the end.
         """
@@ -96,7 +99,11 @@ class KvCalls(Calls):
     ) -> AsyncIterator[KeyValue]:
         """Iterate over a range in key order, as it was at one revision, with one streamed response.
 
-        Only etcd 3.7 and etcdpy have this call. With other servers, this is the same as `pages`.
+        It has no timeout, and it does not move to another endpoint after its first key. Only etcd 3.7 and
+        etcdpy have this call. With other servers, this is the same as `pages`.
+
+        Args:
+            revision, serializable, keys_only: as for `get`.
         """
         key, range_end = bounds(keys)
         request = pb.RangeRequest(

@@ -174,7 +174,7 @@ def txn(
 
     Args:
         when: conditions built by the functions of `etcdpy.client.compare`.
-        then, otherwise: operations of this module; they can be transactions as well.
+        then, otherwise: operations built by `op.get`, `op.put`, `op.delete` and `op.txn`.
     """
     request = pb.TxnRequest()
     request.compare.extend(one.message for one in _as_list(when, Compare, "conditions of `compare`"))

@@ -14,7 +14,12 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class Header:
-    """The member that responded, and its state at that time."""
+    """The member that responded, and its state at that time.
+
+    Attributes:
+        revision: of the whole store; it grows by one with each write or transaction that changes a key.
+        raft_term: grows with each election in the cluster.
+    """
 
     cluster_id: int
     member_id: int
@@ -24,7 +29,13 @@ class Header:
 
 @dataclass(slots=True)
 class KeyValue:
-    """A key-value pair at some revision. `lease` is 0 for a key without a lease."""
+    """A key-value pair at some revision.
+
+    Attributes:
+        create_revision, mod_revision: the revisions at which the key was created and last written.
+        version: the number of writes since the key was created, from 1 on.
+        lease: the id of the lease with which the key expires; 0 for none.
+    """
 
     key: bytes
     value: bytes
@@ -36,7 +47,7 @@ class KeyValue:
 
 @dataclass(slots=True)
 class GetResult:
-    """The keys that a get has found.
+    """The keys that a get has found. Iterating yields them, and a result without keys is false.
 
     Attributes:
         kvs: in the requested order.
@@ -68,7 +79,11 @@ class GetResult:
 
 @dataclass(slots=True)
 class PutResult:
-    """The result of a put; its revision is `header.revision`."""
+    """The result of a put; its revision is `header.revision`.
+
+    Attributes:
+        prev_kv: the key before the put, if `prev_kv=True` was passed and the key existed.
+    """
 
     header: Header
     prev_kv: KeyValue | None
@@ -76,7 +91,12 @@ class PutResult:
 
 @dataclass(slots=True)
 class DeleteResult:
-    """The result of a delete: the number of deleted keys."""
+    """The result of a delete.
+
+    Attributes:
+        deleted: the number of deleted keys; 0 if none existed.
+        prev_kvs: the deleted keys, if `prev_kv=True` was passed.
+    """
 
     header: Header
     deleted: int
@@ -85,7 +105,12 @@ class DeleteResult:
 
 @dataclass(slots=True)
 class TxnResult:
-    """The result of a transaction: which branch was executed, and the results of its operations in order."""
+    """The result of a transaction. Iterating yields its `results`.
+
+    Attributes:
+        succeeded: whether all conditions held, so that `then` was run instead of `otherwise`.
+        results: a `GetResult`, `PutResult`, `DeleteResult` or `TxnResult` for each operation that was run.
+    """
 
     header: Header
     succeeded: bool

@@ -65,7 +65,7 @@ class BaseTransaction:
 
 
 class Transaction(BaseTransaction, SyncMixin):
-    """The argument that `Client.transact` passes to its function."""
+    """The argument that `Client.transact` passes to its function. All its reads see one revision."""
 
 
 class AsyncTransaction(BaseTransaction, AsyncMixin):

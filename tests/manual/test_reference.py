@@ -1,4 +1,4 @@
-"""The reference of flags and commands is what the code says."""
+"""The reference of flags, commands and the client library is what the code says."""
 
 from __future__ import annotations
 
