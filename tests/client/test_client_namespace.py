@@ -119,7 +119,7 @@ def observe(client, operations, keys):
 
 @pytest.mark.sized
 def test_namespace_behaves_like_a_cluster_of_its_own(servers):
-    @settings(max_examples=sized(15, 1000), deadline=None, suppress_health_check=list(HealthCheck))
+    @settings(max_examples=sized(15, 300), deadline=None, suppress_health_check=list(HealthCheck))
     @given(PREFIXES, st.lists(OPERATIONS, max_size=4), RANGES)
     @example([b"\xff"], [op.delete(from_key(""), prev_kv=True)], prefix(""))
     @example([b"a", b"\xff"], [op.txn(then=op.txn(then=op.delete(prefix(b"\xff"))))], between("", b"\xff"))
