@@ -62,7 +62,7 @@ class BaseLease:
 
     @property
     def is_held(self) -> bool:
-        """Whether the lease is neither lost nor revoked. `lease_stream` states the rule."""
+        """Whether the lease is not revoked, and its last confirmed renewal was sent less than a TTL ago."""
         return self._stream.is_held(self._handle)
 
     @property
