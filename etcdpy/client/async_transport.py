@@ -242,7 +242,8 @@ class AsyncTransport:
         """Cancel the background tasks and close all channels, which ends their calls."""
         forks.reset_if_forked()
         self._is_closed = True
-        tasks = [*self._tasks, *self._shielded]
+        # A callback of a view runs in one of these tasks, and may be the caller.
+        tasks = (self._tasks | self._shielded) - {asyncio.current_task()}
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)

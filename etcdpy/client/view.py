@@ -39,7 +39,7 @@ class _LastKeysCall(threading.local):
     found: tuple[object, ViewSnapshot[Any]] | None = None
 
 
-class BaseView(Mapping[bytes, T], Generic[T]):
+class BaseView(Mapping[Any, T], Generic[T]):
     """Common part of `View` and `AsyncView`. Reads are local, and any thread may make them.
 
     Each read, iteration or copy sees one revision; `snapshot` serves several reads. Keys are bytes, and text

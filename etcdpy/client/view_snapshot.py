@@ -7,7 +7,7 @@ merged. A change thus costs about the square root of the number of keys in copie
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import ItemsView, KeysView, Mapping
 from dataclasses import dataclass, replace
 from math import isqrt
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
@@ -35,7 +35,8 @@ Transition = tuple[Entry | None, Entry | None, int]
 """The entry of one key before and after a change, None if it does not exist, and the change's revision."""
 
 
-class ViewSnapshot(Mapping[bytes, T], Generic[T]):
+# With `bytes` as the type of keys, type checkers would reject `"key" in snapshot`.
+class ViewSnapshot(Mapping[Any, T], Generic[T]):
     """The keys of a view at one revision: a mapping that never changes, in key order.
 
     Keys are bytes; text is accepted for look-ups. Keys whose values cannot be decoded are only in `errors`.
@@ -79,6 +80,14 @@ class ViewSnapshot(Mapping[bytes, T], Generic[T]):
         """Return the value of a key, or `default` if it does not exist or cannot be decoded."""
         entry = self._find(key)
         return default if entry is None or entry.error is not None else entry.value
+
+    def keys(self) -> KeysView[bytes]:
+        """Return the keys, in order."""
+        return KeysView(self)
+
+    def items(self) -> ItemsView[bytes, T]:
+        """Return the keys and values, in key order."""
+        return ItemsView(self)
 
     def __getitem__(self, key: Key) -> T:
         entry = self._find(key)

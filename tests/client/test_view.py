@@ -14,6 +14,7 @@ from etcdpy.client import (
     AsyncClient,
     Client,
     Closed,
+    DeadlineExceeded,
     NotSent,
     ResourceExhausted,
     Settings,
@@ -228,6 +229,21 @@ def test_coroutine_callbacks_are_awaited_apart_from_each_other(blocking, caplog)
     assert "ValueError: of the callback" in caplog.text
 
 
+def test_callback_may_close_the_client(blocking):
+    async def run():
+        client, closed = AsyncClient(blocking.endpoints), asyncio.Event()
+
+        async def close(_):
+            await client.close()
+            closed.set()
+
+        (await client.view("k")).on_change(close)
+        blocking.put("k", "")
+        assert await asyncio.wait_for(closed.wait(), WAIT_S)
+
+    asyncio.run(run())
+
+
 def test_copies_and_iterations_have_one_revision(blocking):
     """A transaction is applied in the middle of each copy, at the latest when the second key is read."""
     keys = ["a/1", "a/2", "a/3"]
@@ -271,7 +287,7 @@ def test_pages_fit_the_limit_of_responses(blocking):
 
 def test_unreachable_cluster_fails_at_the_call(connect_running):
     client = connect_running(f"127.0.0.1:{free_ports(1)[0]}", timeout=0.2)
-    with pytest.raises(NotSent, match="failed to connect"):
+    with pytest.raises((NotSent, DeadlineExceeded)):  # the second if no attempt has ended yet
         client.view("k")
 
 
