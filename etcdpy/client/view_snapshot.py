@@ -1,8 +1,9 @@
 """The contents of a view at one revision.
 
-A snapshot never changes, so reading needs no lock and cannot see half a transaction. The next snapshot shares
-a large dictionary with it and copies only a small one with the recent changes. When that has grown, both are
-merged. A change thus costs about the square root of the number of keys in copied pointers.
+A snapshot never changes, so reading needs no lock and cannot see half a transaction. It has three layers: a
+large dictionary, a smaller one with older changes, and a tiny one with recent changes. The next snapshot
+copies only the last, and merges a layer into the one below when it has grown. With 100,000 keys, a change
+thus copies about 100 entries on average.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 from collections.abc import ItemsView, KeysView, Mapping
 from dataclasses import dataclass, replace
 from math import isqrt
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, overload
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 D = TypeVar("D")
+RECENT_KEYS_MAX: Final = 32
 
 
 @dataclass(slots=True, eq=False)
@@ -31,6 +33,8 @@ class Entry:
     error: Exception | None = None
 
 
+Layer = dict[bytes, Entry | None]
+"""Replaces entries of the layers below. None stands for a deleted key."""
 Transition = tuple[Entry | None, Entry | None, int]
 """The entry of one key before and after a change, None if it does not exist, and the change's revision."""
 
@@ -42,15 +46,15 @@ class ViewSnapshot(Mapping[Any, T], Generic[T]):
     Keys are bytes; text is accepted for look-ups. Keys whose values cannot be decoded are only in `errors`.
     """
 
-    __slots__ = ("_base", "_errors", "_length", "_recent", "_revision", "_sorted")
+    __slots__ = ("_base", "_errors", "_length", "_older", "_recent", "_revision", "_sorted")
 
     def __init__(
-        self, revision: int, base: dict[bytes, Entry], recent: dict[bytes, Entry | None], length: int
+        self, revision: int, base: dict[bytes, Entry], older: Layer, recent: Layer, length: int
     ) -> None:
         self._revision = revision
         self._base = base
+        self._older = older
         self._recent = recent
-        """Replaces entries of `_base`. None stands for a deleted key."""
         self._length = length
         self._sorted: list[bytes] | None = None
         self._errors: dict[bytes, Exception] | None = None
@@ -114,16 +118,18 @@ class ViewSnapshot(Mapping[Any, T], Generic[T]):
     def _find(self, key: Key) -> Entry | None:
         if isinstance(key, str):
             key = key.encode()
-        return self._recent[key] if key in self._recent else self._base.get(key)
+        if key in self._recent:
+            return self._recent[key]
+        return self._older[key] if key in self._older else self._base.get(key)
 
     def _entries(self) -> dict[bytes, Entry]:
         """Return all entries. The result must not be changed."""
-        return _merge(self._base, self._recent) if self._recent else self._base
+        return _merge(self._base, self._older | self._recent) if self._older or self._recent else self._base
 
 
 def snapshot_of(revision: int, entries: dict[bytes, Entry]) -> ViewSnapshot[Any]:
     """Return a snapshot that takes over these entries."""
-    return ViewSnapshot(revision, entries, {}, sum(entry.error is None for entry in entries.values()))
+    return ViewSnapshot(revision, entries, {}, {}, sum(entry.error is None for entry in entries.values()))
 
 
 def next_snapshot(
@@ -134,17 +140,19 @@ def next_snapshot(
     Args:
         writes: each has the key, the new entry or None for a deletion, and the revision.
     """
-    base, recent, length = snapshot._base, snapshot._recent.copy(), snapshot._length
+    base, older, recent, length = snapshot._base, snapshot._older, snapshot._recent.copy(), snapshot._length
     transitions: list[Transition] = []
     for key, new, written_at in writes:
-        old = recent[key] if key in recent else base.get(key)
+        old = recent[key] if key in recent else snapshot._find(key)
         recent[key] = new
         length += (new is not None and new.error is None) - (old is not None and old.error is None)
         if old is not new:
             transitions.append((old, new, written_at))
-    if len(recent) > isqrt(2 * len(base)):
-        base, recent = _merge(base, recent), {}
-    return ViewSnapshot(revision, base, recent, length), transitions
+    if len(recent) > min(RECENT_KEYS_MAX, isqrt(len(base))):
+        older, recent = older | recent, {}
+    if len(older) > min(isqrt(2 * RECENT_KEYS_MAX * len(base)), len(base)):
+        base, older = _merge(base, older), {}
+    return ViewSnapshot(revision, base, older, recent, length), transitions
 
 
 def differences(before: ViewSnapshot[T], after: ViewSnapshot[T]) -> list[Transition]:
@@ -159,9 +167,9 @@ def differences(before: ViewSnapshot[T], after: ViewSnapshot[T]) -> list[Transit
     return sorted(found, key=lambda transition: transition[2])
 
 
-def _merge(base: dict[bytes, Entry], recent: dict[bytes, Entry | None]) -> dict[bytes, Entry]:
+def _merge(base: dict[bytes, Entry], layer: Layer) -> dict[bytes, Entry]:
     merged = base.copy()
-    for key, entry in recent.items():
+    for key, entry in layer.items():
         if entry is None:
             merged.pop(key, None)
         else:
