@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 CATCH_UP_BYTES_MAX: Final = 8 * 1024 * 1024
 # Adding an event to a group's response costs this much less than a row. Each KiB counts as another match.
 MATCHES_PER_ROW: Final = 16
+# Adding a watcher to a pass, or serving it and moving it back, takes as long as reading this many rows.
+WATCHER_ROWS: Final = 4
 
 
 class _History:
@@ -89,10 +91,13 @@ class HistoryPass:
     def _run(
         self, watchers: list[Watcher], deliver: Callable[[Watcher, EncodedEvents | None, int], None]
     ) -> Iterator[bool]:
-        for number, watcher in enumerate(watchers, 1):
-            self._readers.add(watcher)
-            if number % (self._rows_max + 1) == 0:
+        rows = 0
+        for watcher in watchers:
+            if rows >= self._rows_max:
+                rows = 0
                 yield True
+            self._readers.add(watcher)
+            rows += WATCHER_ROWS
         yield from self._match_rows()
         while self.is_large and self._has_more and self._rows[-1].mod_revision == self._first:
             yield True
@@ -170,7 +175,7 @@ class HistoryPass:
                 if revision not in batches:
                     batches[revision] = self._events_from(group, revision)
                 events = batches[revision]
-                rows += 1 if events is None else events.rows
+                rows += WATCHER_ROWS if events is None else max(events.rows, WATCHER_ROWS)
                 deliver(watcher, events, self.last)
 
     def _events_from(self, group: WatcherGroup, revision: int) -> EncodedEvents | None:

@@ -1,11 +1,14 @@
 """Large revisions and many watchers: the hub works in steps, and nobody waits for the others."""
 
+from itertools import pairwise
+
 import pytest
 
 from etcdpy.backend import Backend
 from etcdpy.lease import Lessor
 from etcdpy.mvcc import Store, WatchHub
 from etcdpy.mvcc.watch import WatchState
+from etcdpy.mvcc.watch_history import WATCHER_ROWS
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.stepped_write import SteppedWrite
 
@@ -170,3 +173,14 @@ def test_progress_notifications_are_spread_over_ticks(state, sink):
         state.hub.tick(now)
         counts.append(len(sink.progresses))
     assert counts == [0, ROWS, 2 * ROWS, 2 * ROWS]
+
+
+def test_watcher_of_a_large_revision_counts_as_several_rows(state, sink):
+    for watch_id, key in enumerate(KEYS[:40]):
+        state.hub.watch(key, watch_id=watch_id, sink=sink)
+    state.delete_all()
+    served = [0]
+    while served[-1] < 40:
+        state.step()
+        served.append(state.hub.delivered_responses)
+    assert max(after - before for before, after in pairwise(served)) == ROWS // WATCHER_ROWS
