@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from .summary import Comparison
 
 WIDTH, HEIGHT = 420, 320  # of a panel
-LEFT, RIGHT, TOP, BOTTOM = 60, 395, 60, 270  # of its plot
+LEFT, RIGHT, TOP, BOTTOM = 70, 385, 60, 270  # of its plot
 TICKS_MAX = 6
 LATENCY_MS_MIN = 0.1
 # The chart has its own background, because a page's theme may differ from the one that the browser reports.
