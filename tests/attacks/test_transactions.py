@@ -23,8 +23,12 @@ OPERATIONS_MAX = 128
 OWN_PUT = pb.RequestOp(request_put=pb.PutRequest(key=b"attacker"))
 
 
-@pytest.mark.parametrize("compared", ["VERSION", "VALUE"])
-@pytest.mark.parametrize("writes", [False, True])
+def with_and_without_writes(first: str, second: str) -> list[tuple[str, bool]]:
+    """Return all combinations, or in the short form two that have each value once."""
+    return [(first, False), (second, True), (first, True), (second, False)][: sized(2, 4)]
+
+
+@pytest.mark.parametrize(("compared", "writes"), with_and_without_writes("VERSION", "VALUE"))
 @pytest.mark.sized
 def test_compares_over_ranges(under_attack: AttackedServer, compared: str, writes: bool) -> None:
     with Client(under_attack.server.endpoint) as client:
@@ -46,8 +50,7 @@ def test_compares_over_ranges(under_attack: AttackedServer, compared: str, write
 
 
 @pytest.mark.sized
-@pytest.mark.parametrize("writes", [False, True])
-@pytest.mark.parametrize("order", ["NONE", "DESCEND"])
+@pytest.mark.parametrize(("order", "writes"), with_and_without_writes("NONE", "DESCEND"))
 def test_unread_large_ranges(under_attack: AttackedServer, writes: bool, order: str) -> None:
     keys, value_bytes = sized(10_000, 20_000), 5000
     under_attack.fill(keys, value_bytes)
