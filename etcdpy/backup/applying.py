@@ -38,8 +38,8 @@ __all__ = ["NO_LIMIT", "apply_entries", "finish_compactions", "offline_state"]
 
 NO_LIMIT: Final = sys.maxsize
 # Changes are flushed after so many operations, or after entries of this size. That bounds the memory.
-BATCH_OPERATIONS_MAX: Final = 30_000
-BATCH_BYTES_MAX: Final = 8 << 20
+BATCH_OPERATIONS_MAX: Final = 100_000
+BATCH_BYTES_MAX: Final = 16 << 20
 
 
 @dataclass(slots=True)
@@ -63,7 +63,12 @@ def offline_state(backend: Backend, lease_ttl_min_s: int) -> State:
         heartbeat_interval_ms=interval_ms,
         election_timeout_ms=interval_ms,
     )
-    return build_state(config, backend, _OfflinePlatform())
+    state = build_state(config, backend, _OfflinePlatform())
+    # Only members compare the hashes of compactions. For them, each removed record would be read first.
+    hashes = state.store.compactor.hashes
+    hashes.digests_max = NO_LIMIT
+    hashes.drop_digests(NO_LIMIT)
+    return state
 
 
 def apply_entries(

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import gc
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy import bolt
 from etcdpy.backend import NAMES, Backend, Bucket
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
     from etcdpy.server.state import State
 
 __all__ = ["ShowProgress", "no_progress", "opened_base", "temporary_backend", "unpacked_base"]
+
+GC_THRESHOLD: Final = 100_000
 
 
 class Advancing(Protocol):
@@ -64,7 +67,7 @@ def opened_base(
         progress("Indexing the base", in_bytes=False),
     ):
         databases.convert(file, head, V2Extension)
-    with temporary_backend(databases.path(base.index)) as backend:
+    with temporary_backend(databases.path(base.index)) as backend, _rare_garbage_collection():
         state = offline_state(backend, base.lease_ttl_min_s)
         _check_fits(base, "revision", state.store.revision, base.revision)
         finish_compactions(state)
@@ -104,6 +107,17 @@ def temporary_backend(path: Path) -> Iterator[Backend]:
         backend.abandon()
         path.unlink(missing_ok=True)
         path.with_name(path.name + LOCK_SUFFIX).unlink(missing_ok=True)
+
+
+@contextmanager
+def _rare_garbage_collection() -> Iterator[None]:
+    """With Python's default, collecting takes a tenth of a replay and frees nearly nothing."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(GC_THRESHOLD)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
 
 
 def _check_fits(base: BaseManifest, what: str, found: int, listed: int) -> None:
