@@ -147,6 +147,8 @@ class BaseQueueItem(UniqueEntry):
             if owner is None or owner.create_revision != self._turn_revision:
                 await self._withdraw_quietly(claim)
                 raise NotHeld(f"the item {self.id} of {self._name!r} is not held any more")
+            if owner.version == 1:
+                raise Conflict(f"a condition for finishing the item {self.id} of {self._name!r} is false")
         except EtcdError as error:
             if self._may_be_done and not error.maybe_applied:
                 # The error of a lost lease is shared with the other users of that lease.
@@ -154,8 +156,6 @@ class BaseQueueItem(UniqueEntry):
                 unknown.maybe_applied = True
                 raise unknown from error
             raise
-        if owner.version == 1:
-            raise Conflict(f"a condition for finishing the item {self.id} of {self._name!r} is false")
         self._may_be_done = False
         await self._withdraw_quietly(claim)
 
