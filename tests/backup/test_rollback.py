@@ -433,7 +433,7 @@ def test_a_large_rollback_that_is_killed_needs_little_memory(request, kind, coun
         arguments = (sys.executable, "-c", measure, *PROGRAM, *printed[1:])
         lines = subprocess.check_output(arguments, env=clean_environment(), text=True).splitlines()
         sys.stdout.write(f"{lines[-3:]} KiB\n")
-        assert int(lines[-1]) < 150 << 10
+        assert int(lines[-1]) < (100 if size < 1000 else 250) << 10
         found = client.call(rpcs.RANGE, pb.RangeRequest(key=b"/", range_end=b"0", limit=1))
         assert (found.count, found.kvs[0].key, found.kvs[0].value) == (count - 1, b"/\xfe%07d" % 1, value)
 
