@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from etcdpy.backup.location import Location
 
-# Stores take 10,000 parts of at least 5 MiB, so a file may have 80 GiB.
+# Stores take 10,000 parts of at least 5 MiB, so a file may have 78 GiB.
 PART_BYTES: Final = 8 << 20
 CONNECT_TIMEOUT: Final = timedelta(seconds=5)
 # No request carries much more than a part, which needs 140 kB/s.

@@ -205,7 +205,9 @@ def test_errors_of_the_store_and_of_the_reader_pass_through_encryption(keys, con
 
 
 @pytest.mark.sized
-@pytest.mark.parametrize("block", [NOISE, bytes(1 << 20)], ids=["noise", "zeros"])
+@pytest.mark.parametrize(
+    ("keys", "block"), [(ENCRYPTED, NOISE), ({}, bytes(1 << 20))], ids=["noise", "zeros"]
+)
 def test_a_base_is_streamed(keys, block, tmp_path):
     history, count, digest = History(open_store(str(tmp_path)), **keys), sized(24, 500), hashlib.sha256()
     tracemalloc.start()
