@@ -211,7 +211,7 @@ class AsyncChanges(BaseChanges[T], AsyncMixin):
 
 def backlog_bytes(transitions: list[Transition]) -> int:
     """Return about how much memory these transitions occupy in a backlog."""
-    old_bytes = sum(len(old.kv.key) + len(old.kv.value) for old, _, _ in transitions if old is not None)
+    old_bytes = sum(len(old.stored) for old, _, _ in transitions if old is not None)
     return old_bytes + _CHANGE_OVERHEAD_BYTES * len(transitions)
 
 
@@ -219,6 +219,6 @@ def _change(old: Entry | None, new: Entry | None, revision: int) -> Change[Any]:
     previous = None if old is None else old.value
     if new is None:
         assert old is not None, "a transition has an entry on one side at least"
-        return Change("delete", old.kv.key, None, previous, revision)
+        return Change("delete", old.key, None, previous, revision)
     kind: Literal["put", "invalid"] = "put" if new.error is None else "invalid"
-    return Change(kind, new.kv.key, new.value, previous, revision, new.error)
+    return Change(kind, new.key, new.value, previous, revision, new.error)

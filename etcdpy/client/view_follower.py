@@ -12,7 +12,6 @@ import grpc
 
 from etcdpy.client import forks
 from etcdpy.client.errors import Closed, DeadlineExceeded, EtcdError, ForkError, OutOfRange
-from etcdpy.client.results import key_value
 from etcdpy.client.retry import is_stream_interrupted
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.view_changes import backlog_bytes
@@ -26,7 +25,6 @@ if TYPE_CHECKING:
 
     from etcdpy.client.caller import Caller
     from etcdpy.client.keys import Keys
-    from etcdpy.client.results import KeyValue
     from etcdpy.client.view_changes import BaseChanges, ChangeSet
     from etcdpy.client.view_snapshot import Transition, ViewSnapshot
     from etcdpy.client.watch_stream import ReceivedBatch
@@ -256,9 +254,11 @@ class Follower:
         while pages:
             kvs = pages.pop().kvs
             for start in range(0, len(kvs), KEYS_PER_TURN):
-                for kv in map(key_value, kvs[start : start + KEYS_PER_TURN]):
-                    known = old.get(kv.key)
-                    entries[kv.key] = known if known is not None and known.kv == kv else self._new_entry(kv)
+                for kv in kvs[start : start + KEYS_PER_TURN]:
+                    entry = old.get(kv.key) if old else None
+                    if entry is None or entry.stored != kv.SerializeToString():
+                        entry = self._new_entry(kv)
+                    entries[entry.key] = entry
                 self._count_load_step()
                 await self._caller.transport.sleep(0)
                 self.check_open()
@@ -312,7 +312,7 @@ class Follower:
         writes: list[tuple[bytes, Entry | None, int]] = []
         for batch in batches:
             for event in batch.events:
-                kv = key_value(event.kv)
+                kv = event.kv
                 if kv.mod_revision > known:
                     entry = None if event.type == kv_pb2.Event.DELETE else self._new_entry(kv)
                     writes.append((kv.key, entry, kv.mod_revision))
@@ -320,13 +320,15 @@ class Follower:
                         await self._caller.transport.sleep(0)
         self._publish(*next_snapshot(self.snapshot, revision, writes))
 
-    def _new_entry(self, kv: KeyValue) -> Entry:
+    def _new_entry(self, kv: kv_pb2.KeyValue) -> Entry:
+        entry = Entry(kv.key, kv.mod_revision, kv.SerializeToString(), None)
         try:
-            return Entry(kv, kv.value if self._decode is None else self._decode(kv.value))
+            entry.value = kv.value if self._decode is None else self._decode(kv.value)
         except Exception as error:  # noqa: BLE001 - the user's function; the error is reported with the key
             # The traceback would keep the frames of this class alive, and all that they refer to.
-            self._undecodable.append(Entry(kv, None, error.with_traceback(None)))
-            return self._undecodable[-1]
+            entry.error = error.with_traceback(None)
+            self._undecodable.append(entry)
+        return entry
 
     def _publish(self, snapshot: ViewSnapshot[Any], transitions: list[Transition] | None) -> None:
         """Make a snapshot the current one. Without `transitions`, readers compare it with their last."""
@@ -334,7 +336,7 @@ class Follower:
             first, others = self._undecodable[0], len(self._undecodable) - 1
             more = f" (and {others} more)" if others else ""
             kind = type(first.error).__name__
-            _log.warning("cannot decode the value of %r%s: %s: %s", first.kv.key, more, kind, first.error)
+            _log.warning("cannot decode the value of %r%s: %s: %s", first.key, more, kind, first.error)
             self._undecodable = []
         size_bytes = backlog_bytes(transitions) if transitions else 0
         with self.lock:

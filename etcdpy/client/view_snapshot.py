@@ -9,9 +9,12 @@ thus copies about 100 entries on average.
 from __future__ import annotations
 
 from collections.abc import ItemsView, KeysView, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from math import isqrt
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, overload
+
+from etcdpy.client.results import key_value
+from etcdpy.proto import kv_pb2
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -28,7 +31,10 @@ RECENT_KEYS_MAX: Final = 32
 class Entry:
     """A key as it is stored, with its decoded value or with the exception that decoding has raised."""
 
-    kv: KeyValue
+    key: bytes
+    revision: int
+    stored: bytes
+    """The serialized `KeyValue`, which costs less time and memory than an object with its fields."""
     value: Any
     error: Exception | None = None
 
@@ -74,7 +80,7 @@ class ViewSnapshot(Mapping[Any, T], Generic[T]):
     def kv(self, key: Key) -> KeyValue | None:
         """Return a key as it is stored, with its revisions and its lease; None if it does not exist."""
         entry = self._find(key)
-        return None if entry is None else replace(entry.kv)
+        return None if entry is None else key_value(kv_pb2.KeyValue.FromString(entry.stored))
 
     @overload
     def get(self, key: Key, /) -> T | None: ...
@@ -159,9 +165,9 @@ def differences(before: ViewSnapshot[T], after: ViewSnapshot[T]) -> list[Transit
     """Return one transition for each key that differs between two snapshots, ordered by revision."""
     old, new = before._entries(), after._entries()
     found: list[Transition] = [
-        (previous, entry, entry.kv.mod_revision)
+        (previous, entry, entry.revision)
         for key, entry in new.items()
-        if (previous := old.get(key)) is not entry and (previous is None or previous.kv != entry.kv)
+        if (previous := old.get(key)) is not entry and (previous is None or previous.stored != entry.stored)
     ]
     found += [(entry, None, after.revision) for key, entry in old.items() if key not in new]
     return sorted(found, key=lambda transition: transition[2])

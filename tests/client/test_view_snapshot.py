@@ -5,7 +5,6 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.client import KeyValue
 from etcdpy.client.view_snapshot import Entry, differences, next_snapshot, snapshot_of
 from tests.support.groups import examples
 
@@ -16,16 +15,15 @@ TRANSACTIONS = st.lists(st.dictionaries(st.sampled_from(KEYS), st.sampled_from([
 def new_entry(key, kind, revision):
     if kind == "delete":
         return None
-    kv = KeyValue(key, b"", 1, revision, 1, 0)
-    return Entry(kv, revision) if kind == "put" else Entry(kv, None, ValueError())
+    return Entry(key, revision, b"%d" % revision, revision, None if kind == "put" else ValueError())
 
 
 def replayed(entries, transitions):
     entries = dict(entries)
     for old, new, _ in transitions:
-        assert entries.pop((old or new).kv.key, None) is old
+        assert entries.pop((old or new).key, None) is old
         if new is not None:
-            entries[new.kv.key] = new
+            entries[new.key] = new
     return entries
 
 
