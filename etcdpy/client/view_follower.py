@@ -31,6 +31,9 @@ if TYPE_CHECKING:
 
 # Other tasks of the event loop get a turn after so many keys were decoded.
 KEYS_PER_TURN: Final = 2000
+# Events that follow each other more closely are collected for this long. Waking the view and its readers for
+# each one would cost more than receiving it.
+BUSY_PAUSE_S: Final = 0.001
 # While somebody waits for a revision, progress is requested after pauses that double from this one.
 PROGRESS_PAUSE_S_MIN: Final = 0.01
 # If the revision has not moved for this long although somebody waits, the keys are listed again.
@@ -275,7 +278,12 @@ class Follower:
             if self._is_behind():
                 await self._catch_up(session)
             else:
-                await self._apply(await session.next_batches(max(check_at - time.monotonic(), 0.0)))
+                began = time.monotonic()
+                batches = await session.next_batches(max(check_at - began, 0.0))
+                is_busy = bool(batches) and time.monotonic() - began < BUSY_PAUSE_S
+                await self._apply(batches)
+                if is_busy and not self._awaited:
+                    await self._caller.transport.sleep(BUSY_PAUSE_S)
             if time.monotonic() >= check_at:
                 await session.check_member()
                 check_at = time.monotonic() + session.check_interval_s
