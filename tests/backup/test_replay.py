@@ -1,10 +1,12 @@
 """A replay gives what the server had, also from the log of etcd."""
 
 import stat
+import tracemalloc
+from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.backend import Backend
+from etcdpy.backend import Backend, Bucket
 from etcdpy.backup import applying
 from etcdpy.backup.applying import apply_entries, offline_state
 from etcdpy.backup.archive import Archive
@@ -17,6 +19,7 @@ from etcdpy.backup.workspace import PREFIX, workspace
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.apply.requests import encode_request
+from etcdpy.utl.backup.outcome import contents_of
 from etcdpy.v2.extension import store_of
 from tests.backup.recording import Content, record
 
@@ -115,6 +118,18 @@ def test_a_large_entry_is_flushed_in_parts(state, monkeypatch, large):
         == state.store.range(b"0", b"a", revision=2101).count
         == 2100
     )
+
+
+def test_large_values_are_copied_in_small_pages(state):
+    puts = [("put", pb.PutRequest(key=b"%d" % number, value=bytes(100_000))) for number in range(200)]
+    apply_entries(state, entries_of(*puts))
+    tracemalloc.start()
+    try:
+        with contents_of(SimpleNamespace(state=state)) as contents:
+            assert sum(1 for _ in contents.items(Bucket.KEY)) == 200
+        assert tracemalloc.get_traced_memory()[1] < 8_000_000
+    finally:
+        tracemalloc.stop()
 
 
 def test_a_revision_is_the_state_right_after_its_write(recording, tmp_path):
