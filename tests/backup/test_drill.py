@@ -11,6 +11,7 @@ from tests.support.quorum import MixedCluster
 
 @pytest.mark.sized
 @pytest.mark.cluster
+@pytest.mark.external  # six member processes take too long for the first group
 @pytest.mark.timeout(900)
 def test_a_lost_cluster_is_restored(candidate, tmp_path):
     url, revisions = (tmp_path / "archive").as_uri(), sized(4, 50)
