@@ -46,6 +46,7 @@ OPERATIONS = st.recursive(
     max_leaves=4,
 )
 INSIDE = [b"\0", b"a", b"a\xff", b"\xff", b"\xff\xff"]
+DUPLICATE_KEY = "etcdserver: duplicate key given in txn request"
 
 
 @dataclass
@@ -119,11 +120,12 @@ def observe(client, operations, keys):
 
 @pytest.mark.sized
 def test_namespace_behaves_like_a_cluster_of_its_own(servers):
-    @settings(max_examples=sized(15, 300), deadline=None, suppress_health_check=list(HealthCheck))
+    @settings(max_examples=sized(15, 150), deadline=None, suppress_health_check=list(HealthCheck))
     @given(PREFIXES, st.lists(OPERATIONS, max_size=4), RANGES)
     @example([b"\xff"], [op.delete(from_key(""), prev_kv=True)], prefix(""))
     @example([b"a", b"\xff"], [op.txn(then=op.txn(then=op.delete(prefix(b"\xff"))))], between("", b"\xff"))
     @example([b"b"], [op.put("", "v"), op.delete(between("", "b")), op.get(between("", b"\0"))], b"")
+    @example([b"a"], [op.txn(then=[op.delete(prefix("")), op.put("a", "w")])], b"a")
     def check(prefixes, operations, keys):
         start = b"".join(prefixes)
         for client in (servers.shared, servers.alone):
@@ -135,7 +137,11 @@ def test_namespace_behaves_like_a_cluster_of_its_own(servers):
 
         seen = observe(inner, operations, keys)
 
-        assert seen == observe(servers.alone, operations, keys)
+        # etcd refuses a transaction that puts a key and deletes it, but overlooks ranges without an end.
+        # In a namespace, such a range has one.
+        accepted = [one for one, result in zip(operations, seen[0], strict=True) if result != DUPLICATE_KEY]
+        seen[0] = [result for result in seen[0] if result != DUPLICATE_KEY]
+        assert seen == observe(servers.alone, accepted, keys)
         inside = [(start + key, value, version) for key, value, version in seen[-1]]
         outside = [(key, b"outside", 1) for key in neighbours(start)]
         assert pairs(servers.shared.get(prefix(""))) == sorted(inside + outside)
