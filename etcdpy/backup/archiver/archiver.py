@@ -43,6 +43,8 @@ RETRY = 0.4
 LIST_EVERY = 12
 # A member that lacks entries, or misses the first base, leaves so much time to the others.
 PATIENCE = 2
+# A member also takes over when its backlog has this share of its memory, because the disk is slower.
+TAKEOVER_SHARE = 0.75
 # All timelines are compared so often, also in an idle cluster, whose archive may have been removed.
 SEARCH_S = 3600.0
 # After a longer pause of the process, the marks are approximate until it has caught up.
@@ -77,16 +79,17 @@ class Archiver:
         self._finishing: tuple[int, Callable[[], None]] | None = None
 
     def entries_applied(self) -> None:
+        self.backlog.note_applied()
+        if not self._has_begun:
+            self._maybe_begin()
+
+    def log_compacting(self) -> None:
         self.backlog.add_applied()
-        if not self._has_begun and self._member.background.publishing.is_published:
-            # From here on the log has an entry that no other history has.
-            self._has_begun = True
-            self._task.start(self._begin())
 
     def tick(self, now: float) -> None:
         self._watch_leader(now)
-        self.entries_applied()
         self.backlog.tick()
+        self._maybe_begin()
         self.report.tick(self.unarchived_age_s)
         if self._has_begun and not self._task.is_running and now >= max(self._retry_at, self._due_at()):
             self._task.start(self._run_round())
@@ -98,9 +101,9 @@ class Archiver:
         """Upload all changes so far. Call `done` after that or after a failure, not while it hangs."""
         self.backlog.add_applied()
         self._finishing, self._retry_at = (self.backlog.last_index, done), -math.inf
-        self._maybe_end_finishing()
-        if self._finishing is not None and not self._task.is_running:
+        if self._has_begun and not self._task.is_running and self.backlog.oldest_change() is not None:
             self._task.start(self._run_round())
+        self._maybe_end_finishing()
 
     def close(self) -> None:
         """Give up a base that is being made."""
@@ -116,6 +119,7 @@ class Archiver:
 
     def families(self) -> Iterator[Family]:
         """Yield the metrics."""
+        self.backlog.add_applied()
         survey, index, revision, base_ns = self.survey, 0, 0, 0
         if survey is not None and survey.base is not None:
             index, revision, base_ns = survey.end.index, survey.end.revision, survey.base.time_ns
@@ -138,7 +142,9 @@ class Archiver:
     def _upload_at(self) -> float:
         """Return when this member uploads the changes that it does not know to be archived."""
         member, since, interval_s = self._member, self.backlog.oldest_change(), self._environment.interval_s
-        if self.is_uploader and self.backlog.size_bytes >= self._environment.limits.segment_bytes:
+        limits = self._environment.limits
+        bytes_max = limits.segment_bytes if self.is_uploader else TAKEOVER_SHARE * limits.memory_bytes_max
+        if self.backlog.size_bytes >= bytes_max:
             return -math.inf
         if since is None:
             return math.inf
@@ -189,6 +195,13 @@ class Archiver:
 
     # One round.
 
+    def _maybe_begin(self) -> None:
+        """Begin when the member has published itself: no other history has that entry."""
+        if not self._has_begun and self._member.background.publishing.is_published:
+            self._has_begun = True
+            self.backlog.add_applied()
+            self._task.start(self._begin())
+
     async def _begin(self) -> None:
         self._watch_leader(self._member.clock())
         if self.backlog.notes.place is None:
@@ -219,7 +232,7 @@ class Archiver:
             survey = await self._look(lists=True)  # the uploader may be behind a gap
         is_late = clock() - self._advanced_at > PATIENCE * self._environment.interval_s
         is_due = clock() >= self._upload_at()
-        self._is_new_leader &= backlog.oldest_change() is None
+        self._is_new_leader &= not is_due
         self.is_uploader |= is_due or (survey.base is None and is_late)
         await self._timelines.probe()
         if self.is_uploader and survey.base is None:
@@ -295,9 +308,11 @@ class Archiver:
 
         def write() -> SegmentHeader:
             environment.check_room(environment.limits.segment_bytes)
+            # An entry raises the revision by one at most, and a login does not.
+            has_only_writes = marks[-1].revision - before.end.revision == len(entries)
             return environment.archive.write_segment(
                 before.timeline.id,
-                without_logins(entries),
+                entries if has_only_writes else without_logins(entries),
                 revision_before=before.end.revision,
                 marks=marks,
                 previous=before.end.header,

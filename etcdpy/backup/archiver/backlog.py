@@ -29,9 +29,11 @@ if TYPE_CHECKING:
 
 # What an entry and a batch take in memory beside their data.
 ENTRY_BYTES, BATCH_BYTES = 100, 300
-# Each batch gets a mark, up to so many in a second and in a burst. Further ones share a mark.
+# Each batch of a burst gets a mark. Further ones share a mark for this time, or up to a pause.
 MARK_S = 0.05
 MARKS_BURST = 100
+PAUSE_NS = 20_000_000
+# Entries without an effect share a mark up to this size.
 SHARED_BYTES_MAX = 256 << 10
 # A mark is kept across a restart after this time, or this share of the backlog's age if that is more.
 NOTE_S = 1.0
@@ -82,7 +84,9 @@ class Backlog:
         self.is_catching_up = True
         self._batches: deque[_Batch] = deque()
         self._last_change: Sequence[Entry] = ()
-        self._marks_free_at = 0.0
+        # Index, revision and time of the last batch, if it has not been taken from raft's log yet.
+        self._deferred: tuple[int, int, int] | None = None
+        self._marks_used_until, self._next_mark_ns = 0.0, 0
         self._unloaded_since: float | None = None  # the oldest change that is not in memory
         self._begin_at(member.state.backend.consistent_index)
         self._hold_files()
@@ -97,43 +101,55 @@ class Backlog:
         self.size_bytes = 0
         self.is_catching_up = True
 
+    def note_applied(self) -> None:
+        """Note that entries were applied. This runs for each batch, so under load most calls do little."""
+        member, now_ns, earlier = self._member, self._unix_ns(), self._deferred
+        self._deferred = member.applied_index, member.state.store.revision, now_ns
+        if now_ns >= self._next_mark_ns:
+            if earlier is not None and now_ns - earlier[2] > PAUSE_NS:
+                self._add(*earlier)
+            self.add_applied()
+
     def add_applied(self) -> None:
-        """Take the entries that were applied since the last call. This runs for each batch."""
-        member = self._member
-        low, high = self.last_index + 1, member.applied_index
+        """Take all entries that were applied since the last call."""
+        member, deferred, self._deferred = self._member, self._deferred, None
+        if deferred is not None:
+            self._add(*deferred)
+        self._add(member.applied_index, member.state.store.revision, self._unix_ns())
+
+    def _add(self, high: int, revision: int, time_ns: int) -> None:
+        member, low = self._member, self.last_index + 1
         if high < low:
             return
         if member.state is not self._state or low < member.node.first_index:
             if not member.node.has_unsaved_snapshot:
                 self._unloaded_since = self.oldest_change() or self._clock()
                 self.notes.marks = []
-                self._begin_at(high)
+                self._begin_at(member.applied_index)
             return
-        entries, revision, now = member.node.entries(low, high), self._state.store.revision, self._clock()
+        entries, now = member.node.entries(low, high), self._clock()
         is_change = revision != self._revision or not all(map(has_no_effect, entries))
         size = sum(map(len, map(_DATA, entries))) + ENTRY_BYTES * len(entries)
         batch = self._batches[-1] if self._batches else None
-        if (
-            batch is None
-            or batch.size_bytes > SHARED_BYTES_MAX
-            or (batch.since is not None) != is_change
-            or (is_change and self._marks_free_at < now + MARKS_BURST * MARK_S)
-        ):
-            self._marks_free_at = min(max(self._marks_free_at, now), now + MARKS_BURST * MARK_S) + MARK_S
+        if is_change or batch is None or batch.since is not None or batch.size_bytes > SHARED_BYTES_MAX:
             batch = _Batch(now if is_change else None, is_approximate=self.is_catching_up)
             self._batches.append(batch)
             size += BATCH_BYTES
         batch.entries += entries
         batch.size_bytes += size
-        batch.revision, batch.time_ns = revision, self._unix_ns()
+        batch.revision, batch.time_ns = revision, time_ns
         if is_change:
             self._last_change = batch.entries
         self.last_index, self._revision = high, revision
         self.size_bytes += size
         self.added_bytes += size
+        burst_end = now + MARKS_BURST * MARK_S
+        self._marks_used_until = min(max(self._marks_used_until, now), burst_end) + MARK_S
+        self._next_mark_ns = time_ns + int((self._marks_used_until - burst_end) * NS_PER_S)
 
     def tick(self) -> None:
-        """Limit the memory, and write the notes."""
+        """Take the last entries, limit the memory, and write the notes."""
+        self.add_applied()
         self._note_mark()
         while self.size_bytes > self._environment.limits.memory_bytes_max:
             self._unloaded_since = self.oldest_change() or self._clock()

@@ -143,6 +143,7 @@ class Bases:
             reader = await Callback(environment.open_snapshot)
         except (ServerError, BackendError, OSError) as error:
             raise BackupError(f"cannot open a snapshot for a base: {error!r}") from error
+        backlog.add_applied()
         return reader, BaseState(
             index=reader.head.index,
             term=reader.head.term,

@@ -70,7 +70,7 @@ class Timelines:
                 if found is not None and is_own:
                     self._uncertain, self._is_forced, self._is_creating = None, False, False
                     return found
-                if found is not None and is_own is None:
+                if found is not None and is_own is None and not self._is_before_own(timeline):
                     uncertain.append(found.end.index)
             self._wait_for_others(uncertain)
             await self._create(new_id, timelines, start)
@@ -127,6 +127,11 @@ class Timelines:
         """
         is_new = timeline == self.created or (self._was_alone and timeline.reason == FORCED)
         return self._is_forced and not is_new
+
+    def _is_before_own(self, timeline: Timeline) -> bool:
+        """Return whether the member has used a later timeline, so that nobody will continue this one."""
+        place = self._backlog.notes.place
+        return place is not None and timeline.created_ns < place.created_ns
 
     def _wait_for_others(self, ends: list[int]) -> None:
         """Raise NotReady while another member may still add an entry to a timeline that this one has too.

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from etcdpy.backup.archiver.tasks import Task, in_thread
 from etcdpy.backup.errors import BackupError
 from etcdpy.backup.retention import prune
+from etcdpy.server.apply.alarms import CORRUPT
 from etcdpy.server.runtime import NS_PER_S
 
 if TYPE_CHECKING:
@@ -103,6 +104,8 @@ class Upkeep:
             return "the timeline has none"
         if last_index <= base.index or self._member.clock() < self._next_base_at:
             return ""
+        if self._member.state.alarms.is_active(CORRUPT):
+            return ""  # it could be this member whose data is wrong
         if not environment.has_settings_of(base) or self._other_settings_index > base.index:
             return "another release, minimum lease TTL or recipient"
         entries = survey.end.index - base.index

@@ -94,6 +94,8 @@ class RaftSnapshots:
             by_size = min(covered, node.find_compaction_index(LOG_BYTES_MAX // 2))
             end = max(end, by_size if is_too_large else min(by_size, self._replicated_index()))
         if end >= node.first_index and (is_too_large or not self._is_log_needed()):
+            if member.background.observer is not None:
+                member.background.observer.log_compacting()
             node.compact(end)
 
     def _replicated_index(self) -> int:

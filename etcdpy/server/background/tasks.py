@@ -32,7 +32,10 @@ class LogObserver(Protocol):
     """A task of another package that reads the applied entries from raft's log: the archiver of backups."""
 
     def entries_applied(self) -> None:
-        """Called after each batch, before its entries can be removed from the log in memory."""
+        """Called after each batch."""
+
+    def log_compacting(self) -> None:
+        """Called before applied entries are removed from the log in memory."""
 
     def tick(self, now: float) -> None:
         """Called once in a heartbeat interval."""
