@@ -1,11 +1,13 @@
 """Real members with `--backup-url`: their settings, threads, snapshots and stop."""
 
 import asyncio
+import shutil
 import subprocess
 import sys
 import threading
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -244,3 +246,30 @@ def test_a_member_with_a_wrong_recipient_does_not_start(tmp_path):
     with pytest.raises(ConfigError, match="--backup-recipient"):
         asyncio.run(run())
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("cause", ["copy", "force"])
+def test_another_history_gets_another_timeline(tmp_path, cause):
+    """A copied data directory has the same ids and indexes as its original."""
+
+    async def write(value, **settings):
+        async with running(tmp_path, **settings) as (server, client):
+            await put(client, value=value)
+            await wait_until(lambda: server.backup.archiver.unarchived_age_s == 0)
+
+    asyncio.run(write(b"first"))
+    shutil.copytree(tmp_path / "data", tmp_path / "copy", copy_function=copy_start)
+    asyncio.run(write(b"original"))
+    settings = {"data_dir": tmp_path / "copy"} if cause == "copy" else {"force_new_cluster": True}
+    for _ in range(2):
+        asyncio.run(write(b"other history", **settings))
+    first, second = Catalog(Archive(open_store(f"file://{tmp_path}/archive"))).timelines
+    assert b"other history" not in unpacked_bytes(first)
+    assert (first.choose().revision, second.choose().revision) == (3, 4 if cause == "copy" else 5)
+    assert second.timeline.parent == first.id
+
+
+def copy_start(source, target):
+    """Copy a file without the zeros at the end of a write-ahead log."""
+    with open(source, "rb") as file:
+        Path(target).write_bytes(file.read(1 << 20 if source.endswith(".wal") else -1))

@@ -26,6 +26,7 @@ SEEDS_MIN = 100
 EVENTS = frozenset(
     {
         "auth change",
+        "backup: restore",
         "compaction",
         "crash during a large entry",
         "defragmentation",
@@ -72,14 +73,14 @@ def size_of(seed: int) -> int:
     return SIZES[seed % len(SIZES)]
 
 
-def run_seed(seed: int, members: int, turns: int) -> Outcome:
+def run_seed(seed: int, members: int, turns: int, has_backup: bool = False) -> Outcome:
     """Run the simulator with one seed."""
     started = time.process_time()
-    simulator = Simulator(seed, members)
+    simulator = Simulator(seed, members, has_backup=has_backup)
     try:
         simulator.run(turns)
     except Failed as failed:
-        return Outcome(seed, members, failed.turn, describe(failed, turns))
+        return Outcome(seed, members, failed.turn, describe(failed, turns) + " --backup" * has_backup)
     return Outcome(
         seed,
         members,
@@ -109,7 +110,7 @@ def describe(failed: Failed, turns: int) -> str:
     return "\n".join(lines)
 
 
-def _job(job: tuple[int, int, int]) -> Outcome:
+def _job(job: tuple[int, int, int, bool]) -> Outcome:
     return run_seed(*job)
 
 
@@ -122,9 +123,10 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--turns", type=int, default=10_000)
     parser.add_argument("-j", dest="processes", type=int, default=1, help="number of processes")
     parser.add_argument("--keep-going", action="store_true", help="do not stop at the first failure")
+    parser.add_argument("--backup", action="store_true", help="run the archiver with each seed")
     options = parser.parse_args(arguments)
     seeds = range(options.seed, options.seed + options.seeds)
-    jobs = [(seed, options.members or size_of(seed), options.turns) for seed in seeds]
+    jobs = [(seed, options.members or size_of(seed), options.turns, options.backup) for seed in seeds]
     started = time.perf_counter()
     outcomes: list[Outcome] = []
     failures = 0

@@ -232,6 +232,11 @@ class StoreChecker:
         if known is not value and known != value:
             raise Violation(f"revision {int.from_bytes(key[:8], 'big')} is {value!r}, elsewhere {known!r}")
 
+    def revision_at(self, index: int) -> int | None:
+        """Return the revision after an entry, if a member has been checked there."""
+        known = self._states.get(index)
+        return None if known is None else known[0]
+
     def flushed(self, id_: int, database: Database) -> None:
         """Check that a database has no record of an entry after its index."""
         known = self._states.get(database.index)

@@ -120,6 +120,8 @@ class World:
         """The rows of one step. If they are fewer than in production, each step takes simulated time."""
         self.delayed_share = 0.1
         """The share of events after which a process runs its callbacks with a delay."""
+        self.on_start: Callable[[Process], None] = lambda process: None
+        """Called with each new process before it runs."""
 
 
 class CheckedMember(Member):
@@ -280,7 +282,7 @@ class Process:
         """Raft output that the next submitted job makes durable."""
         self._jobs: deque[tuple[Callable[[], None], Callable[[Exception | None], None]]] = deque()
         self._loop = MemberLoop(cast("asyncio.AbstractEventLoop", self))
-        platform = Platform(
+        self.platform = platform = Platform(
             loop=self._loop,
             clock=world.clock.time,
             unix_ns=self._unix_ns,
@@ -308,6 +310,7 @@ class Process:
         self.api = self.peer_api.api = runtime.api
         self.member.background.space.actions.on_action = self._count_action
         self.raft_loop = runtime.raft_loop
+        world.on_start(self)
         self.raft_loop.wake()
 
     def _count_action(self, action: Action) -> None:

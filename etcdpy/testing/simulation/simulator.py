@@ -26,7 +26,7 @@ from etcdpy.raft.messages import Message, Role
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.space.own_alarm import Cause
 from etcdpy.server.space.reports import has_room
-from etcdpy.testing.simulation import bulk
+from etcdpy.testing.simulation import backups, bulk
 from etcdpy.testing.simulation.checkers import RaftChecker, StoreChecker, Violation
 from etcdpy.testing.simulation.clients import Client, GroupClient, History, Workload
 from etcdpy.testing.simulation.clock import SimClock
@@ -54,6 +54,8 @@ RESET_SEEDS = 7
 # One of so many seeds has a quota that the clients reach, and self-maintenance with short waiting times.
 QUOTA_SEEDS = 5
 MAINTENANCE_TIME_SCALE = 0.05
+# One of so many seeds has a continuous backup.
+BACKUP_SEEDS = 11
 
 
 class Failed(Exception):
@@ -71,7 +73,7 @@ class Failed(Exception):
 class Simulator:
     """One run. `run(turns)` raises `Failed` if an invariant is violated."""
 
-    def __init__(self, seed: int, members: int = 3) -> None:
+    def __init__(self, seed: int, members: int = 3, *, has_backup: bool = False) -> None:
         self.seed = seed
         self.size = members
         self.turn = 0
@@ -90,6 +92,10 @@ class Simulator:
         self.store_checker = StoreChecker()
         self.world = World(self.clock, rng, self.network, self.raft_checker, self.store_checker, self._note)
         self._choose_conditions()
+        self._backups: backups.SimBackups | None = None
+        if has_backup or seed % BACKUP_SEEDS == BACKUP_SEEDS // 2:
+            self._backups = backups.SimBackups(self.world, seed)
+            self._backups.add_faults()
         self.machines = self.world.machines
         for cluster in clusters:
             self._make_machine(cluster, self._config(cluster.local.name))
@@ -224,6 +230,8 @@ class Simulator:
             quota_backend_bytes=self._quota_bytes,
             compact_on_quota=self._compacts_on_quota,
             initial_cluster_state=state,
+            backup_interval_s=5.0 if self._backups is None else backups.INTERVAL_S,
+            backup_retention_s=3600.0 if self._backups is None or self.seed % 2 else backups.RETENTION_S,
         )
 
     def _make_machine(self, cluster: Cluster, config: Config) -> Machine:
@@ -493,6 +501,8 @@ class Simulator:
         network.cut(())
         network.loss = network.repeat = network.jitter_s = network.slow = 0.0
         network.delay_s = 0.002
+        if self._backups is not None:
+            self._backups.heal()
         callers: list[Any] = [*self.clients, *self.groups, *self.lease_clients, *self.operators]
         for caller in callers:
             caller.stopped = True
@@ -543,6 +553,7 @@ class Simulator:
             and not any(member.state.store.compactor.is_pending for member in members)
             and not (self._awaits_leases and any(len(member.state.lessor) for member in members))
             and not _must_clear_alarm(members)
+            and (self._backups is None or self._backups.is_calm)
         )
 
     def _positions(self) -> list[str]:
@@ -567,6 +578,8 @@ class Simulator:
             contents.append(dict(process.member.state.backend.items(Bucket.KEY)))
             if contents[-1] != contents[0]:
                 raise Violation(f"{machine.name} has {len(contents[-1])} records, another {len(contents[0])}")
+        if self._backups is not None:
+            self._backups.check()
         key, self.undecided_keys = check_history(self.history.calls)
         if key is not None:
             calls = [call for call in self.history.calls if call.key == key]

@@ -1,0 +1,213 @@
+"""Continuous backup in a simulation: each member runs the archiver, on a store that has faults of its own.
+
+Requests to the store fail, arrive although they time out, or hang. At the end, each archived entry must be
+the committed one, and a replay of the archive must give the state of the cluster.
+"""
+
+from __future__ import annotations
+
+import io
+import random
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar, cast
+
+from etcdpy import bolt
+from etcdpy.backend import Bucket
+from etcdpy.backend.volume import Volume
+from etcdpy.backup.archive import Archive
+from etcdpy.backup.archiver.archiver import Archiver
+from etcdpy.backup.archiver.entries import without_logins
+from etcdpy.backup.archiver.environment import Environment, Limits
+from etcdpy.backup.catalog import Catalog, TimelineCatalog
+from etcdpy.backup.errors import BackupError, StoreError
+from etcdpy.backup.memory_store import MemoryStore
+from etcdpy.backup.moments import Moment
+from etcdpy.backup.replay import replayed
+from etcdpy.mvcc.compaction import SCHEDULED
+from etcdpy.mvcc.records import main_of
+from etcdpy.server.snapshots import CONSISTENT_INDEX, TERM, database, describe
+from etcdpy.testing.simulation.checkers import Violation
+from etcdpy.v2.extension import V2Extension
+from etcdpy.wal import EntryUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.backend import Reader
+    from etcdpy.backup.archiver.environment import BaseReader
+    from etcdpy.raft.messages import Entry
+    from etcdpy.server.state import State
+    from etcdpy.testing.simulation.backend import Database
+    from etcdpy.testing.simulation.machine import Process, World
+
+T = TypeVar("T")
+
+INTERVAL_S = 0.3
+RETENTION_S = 4.0
+SMALL_LIMITS = Limits(segment_bytes=2000, memory_bytes_max=5000, log_bytes_min=0)
+HANGING_S_MAX = 5.0
+# Has room for all writes, but not for holding files of the write-ahead log.
+_SMALL_VOLUME = Volume(1, 2 << 30, 3 << 29)
+# The buckets that a replay must give exactly. Compactions are compared through the keys that they leave.
+_COMPARED = (Bucket.KEY, Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES, Bucket.ALARM)
+
+
+class _Snapshot(io.BytesIO):
+    """`BaseReader` for a simulated database."""
+
+    def __init__(self, view: Database) -> None:
+        super().__init__()
+        for name in (CONSISTENT_INDEX, TERM):
+            view.buckets[Bucket.META][name] = view.get(Bucket.META, name) or b""
+        self.head, version = describe(view, V2Extension)
+        compact_revision = main_of(view.get(Bucket.META, SCHEDULED) or bytes(8))
+        self.revision = max(1, compact_revision, main_of(max(view.buckets[Bucket.KEY], default=bytes(8))))
+        self.size_bytes = bolt.write_file(
+            self, database(cast("Reader", view), self.head.conf_state, version)
+        ).size_bytes
+        self.seek(0)
+
+
+class SimBackups:
+    """The archive of one simulation, and the archivers of its members.
+
+    Attributes:
+        store: shows the files. Each member reaches them through its entry in `stores`, by member id.
+        failing, arriving, hanging: the shares of requests that fail, that fail after they have had their
+            effect, and of jobs that take seconds.
+        archivers: those of the latest processes, by member id.
+    """
+
+    def __init__(self, world: World, seed: int) -> None:
+        self._world = world
+        self._rng = random.Random(seed)
+        self.store = MemoryStore()
+        self.stores: dict[int, MemoryStore] = {}
+        self.archivers: dict[int, Archiver] = {}
+        self.limits = Limits()
+        self.releases: dict[int, str] = {}
+        self.failing = self.arriving = self.hanging = 0.0
+        self._outages: tuple[float, ...] = ()  # the shares of members that cannot reach the store
+        self._has_room = True
+        world.on_start = self._attach
+
+    def add_faults(self) -> None:
+        rng = self._rng
+        self.limits = SMALL_LIMITS
+        self.failing, self.arriving, self.hanging = (rng.choice((0.0, 0.02, 0.1)) for _ in range(3))
+        self._outages = rng.choice(((0.0, 0.0, 0.5, 1.0), (0.0, 0.8, 1.0)))
+        self._has_room = rng.random() < 0.5
+        self._change_outage(None)
+
+    def heal(self) -> None:
+        self.failing = self.arriving = self.hanging = 0.0
+        self._outages = ()
+        for store in self.stores.values():
+            store.is_down = False
+
+    @property
+    def is_calm(self) -> bool:
+        """Whether all members know that everything is archived."""
+        return all(not self.archivers[member_id].unarchived_age_s for member_id in self._world.machines)
+
+    def check(self) -> None:
+        """Check all files, and compare the replay of each timeline in use with the cluster."""
+        events, catalog = self._world.events, Catalog(Archive(self.store))
+        for timeline in catalog.timelines:
+            self.check_files(timeline)
+            events["backup: gap"] += sum(base.gap is not None for base in timeline.bases)
+        events["backup: second timeline"] += len(catalog.timelines) - 1
+        states = {}
+        for member_id, machine in self._world.machines.items():
+            survey = self.archivers[member_id].survey
+            assert survey is not None, f"{machine.name} has no timeline"
+            assert machine.process is not None, f"{machine.name} does not run"
+            states[survey.timeline.id] = machine.process.member.state
+        for timeline_id, state in states.items():
+            with replayed(catalog.choose_timeline(timeline_id), Moment()) as replay:
+                if _contents(replay.state) != _contents(state):
+                    raise Violation(
+                        f"the replay of {timeline_id} up to {replay.index} differs from the cluster"
+                    )
+            events["backup: restore"] += 1
+
+    def check_files(self, timeline: TimelineCatalog) -> None:
+        """Compare the entries and marks of a timeline with those that the members have applied."""
+        committed, revision_at = self._world.raft_checker.committed, self._world.store_checker.revision_at
+        marks = [base.mark for base in timeline.bases]
+        for first_index in timeline.segments:
+            header, entries = timeline.archive.read_segment(timeline.id, first_index)
+            marks += header.marks
+            if entries != without_logins(cast("list[Entry]", committed[first_index : header.last_index + 1])):
+                raise Violation(f"{header.name} does not have the committed entries")
+        for mark in marks:
+            if revision_at(mark.index) not in (None, mark.revision):
+                raise Violation(f"the archive has {mark}, but the revision was {revision_at(mark.index)}")
+        timeline.check_headers()
+        if timeline.problems:
+            raise Violation(f"the archive is damaged: {timeline.problems}")
+
+    def _attach(self, process: Process) -> None:
+        member_id = process.machine.id
+        if member_id not in self.stores:
+            store = self.stores[member_id] = MemoryStore(self.store.contents)
+            store.before = lambda *_: self._maybe_fail(self.failing)
+            store.after = lambda *_: self._maybe_fail(self.arriving)
+        if not self._has_room:
+            process.machine.volumes = {"snap": _SMALL_VOLUME, "wal": _SMALL_VOLUME}
+        environment = Environment(
+            member=process.member,
+            storage=process.runtime.storage,
+            platform=process.platform,
+            archive=Archive(self.stores[member_id]),
+            worker=_Worker(process, self._delay_s),
+            open_snapshot=partial(_open_snapshot, process),
+            limits=self.limits,
+        )
+        environment = replace(environment, release=self.releases.get(member_id, environment.release))
+        process.member.background.observer = self.archivers[member_id] = Archiver(environment)
+
+    def _maybe_fail(self, share: float) -> None:
+        if share and self._rng.random() < share:
+            raise StoreError("the request has timed out")
+
+    def _delay_s(self) -> float:
+        return self._rng.random() * (HANGING_S_MAX if self._rng.random() < self.hanging else 0.02)
+
+    def _change_outage(self, _: object) -> None:
+        """Let the store be unreachable for no member, for some or for all."""
+        if self._outages:
+            share = self._rng.choice(self._outages)
+            for store in self.stores.values():
+                store.is_down = self._rng.random() < share
+            self._world.clock.later(6 * self._rng.random(), self._change_outage)
+
+
+class _Worker:
+    """`Worker` whose jobs take time before and after their effect."""
+
+    def __init__(self, process: Process, delay_s: Callable[[], float]) -> None:
+        self._loop = process.platform.loop
+        self._delay_s = delay_s
+
+    def run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
+        def run_job() -> None:
+            try:
+                ended = partial(done, job(), None)
+            except (BackupError, EntryUnavailable) as error:
+                ended = partial(done, None, error)
+            self._loop.call_later(self._delay_s(), ended)
+
+        self._loop.call_later(self._delay_s(), run_job)
+
+
+def _open_snapshot(process: Process, done: Callable[[BaseReader | None, Exception | None], None]) -> None:
+    backend = process.backend
+    backend.flush(lambda error: done(None if error else _Snapshot(backend.view()), error))
+
+
+def _contents(state: State) -> list[object]:
+    buckets = [dict(state.backend.items(bucket)) for bucket in _COMPARED]
+    leases = [key for key, _ in state.backend.items(Bucket.LEASE)]
+    return [state.store.revision, state.store.compact_revision, leases, *buckets]
