@@ -6,6 +6,7 @@ import hashlib
 import os
 import struct
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.backup import names
@@ -109,8 +110,7 @@ class Archive:
         )
         assert previous is None or previous.last_index + 1 == first.index, (previous, first.index)
         with_data = next((entry for entry in reversed(entries) if entry.data), None)
-        head = _ENTRY.pack
-        content = b"".join([head(entry.term, entry.type, len(entry.data)) + entry.data for entry in entries])
+        content = _encode_entries(entries)
         body = pack(content, self.recipients)
         header = SegmentHeader(
             timeline=timeline_id,
@@ -349,6 +349,15 @@ def _split_segment(name: str, data: bytes) -> tuple[SegmentHeader, bytes]:
     if not header.marks or not header.first_index <= header.marks[-1].index == header.last_index:
         raise DamagedError(name, "is invalid: its marks do not fit its indexes")
     return header, body
+
+
+def _encode_entries(entries: Sequence[Entry]) -> bytes:
+    """A member spends this time for each put, so there is no loop in Python."""
+    terms, kinds = map(attrgetter("term"), entries), map(attrgetter("type"), entries)
+    datas = list(map(attrgetter("data"), entries))
+    parts = datas * 2
+    parts[::2], parts[1::2] = map(_ENTRY.pack, terms, kinds, map(len, datas)), datas
+    return b"".join(parts)
 
 
 def _decode_entries(content: bytes, header: SegmentHeader) -> list[Entry]:
