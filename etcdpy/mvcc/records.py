@@ -100,8 +100,8 @@ def encode_main(main: int) -> bytes:
 
 
 def main_of(data: bytes) -> int:
-    """Return the main number of an encoded revision."""
-    return read_u64(data, 0)
+    """Return the main number of an encoded revision, 0 for no bytes."""
+    return read_u64(data, 0) if len(data) >= 8 else int.from_bytes(data, "big")
 
 
 def is_tombstone(record_key: bytes) -> bool:

@@ -169,6 +169,12 @@ def write_invalid_snapshot(
     return path
 
 
+@pytest.mark.parametrize("meta", [{}, {b"finishedCompactRev": b""}])
+def test_hashkv_of_a_store_without_keys(utl, meta):
+    path = write_invalid_snapshot({b"meta": meta}, utl.directory / "snapshot")
+    assert utl.run_ok("hashkv", path) == f"1084519789, 1, {0 if meta else -1}\n"
+
+
 @pytest.mark.parametrize(
     ("bucket", "key", "value", "text"),
     [
