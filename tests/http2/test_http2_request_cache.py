@@ -1,18 +1,23 @@
 """The request cache returns the same headers as the decoder, also for requests that differ in their timeout.
 
-The file also tests the fast path for requests that arrive completely in one read.
+The file also tests the fast paths for requests that arrive completely in one read, and for whole responses.
 """
 
 import random
 
 import pytest
 
-from etcdpy.http2 import ErrorCode
+from etcdpy.http2 import ConnectionFault, ErrorCode
+from etcdpy.http2.errors import StreamFault
 from etcdpy.http2.frames import WINDOW_MAX, encode_frame
-from etcdpy.http2.hpack import Encoder
+from etcdpy.http2.headers import build_request
+from etcdpy.http2.hpack import Decoder, Encoder
+from etcdpy.http2.request_cache import RequestCache
 from tests.http2.wire import (
     PREFACE_AND_SETTINGS,
+    RESPONSE_HEADERS,
     RST_STREAM,
+    TRAILERS,
     Client,
     body,
     data_of,
@@ -83,6 +88,51 @@ def test_cached_requests_equal_the_requests_that_were_sent(cut: int, table_bytes
         assert cached > 0.6 * len(lists)
     bodies = [event for event in client.events if event[0] == "data"]
     assert bodies == [("data", 2 * number + 1, b"body %d" % number, True) for number in range(len(lists))]
+
+
+def read_request(decoder, cache, data):
+    """Return the values of a request, or the class of its fault. `cache` may be None."""
+    try:
+        headers = cache and (cache.exact.get(data) or cache.find_similar(data))
+        if headers is None:
+            fields = decoder.decode(data)
+            headers = build_request(fields)
+            if cache:
+                cache.add(data, fields, headers)
+    except (ConnectionFault, StreamFault) as fault:
+        return type(fault)
+    return headers.method, headers.scheme, headers.authority, headers.path, headers.fields
+
+
+@pytest.mark.parametrize("table_bytes", [4096, 600, 480])
+def test_cache_equals_the_decoder_when_the_literal_moves_and_an_octet_changes(table_bytes):
+    rng, encoder = random.Random(table_bytes), Encoder()
+    encoder.limit_table(table_bytes)
+    fast, general = (Decoder(table_bytes=4096, list_bytes_max=1 << 16, fields_max=100) for _ in range(2))
+    cache = RequestCache(fast, 1 << 16, 100)
+    for _ in range(400):
+        fields = [(name, rng.choice(["/a", "/b"]) if name == ":path" else value) for name, value in FIRST]
+        timeout = ("grpc-timeout", f"{rng.randrange(rng.choice([5, 10**6]))}m")
+        fields.insert(rng.choice([7, 7, 7, 7, 5, 4, 2]), timeout)
+        data = encoder.encode(fields)
+        if data[-1] > 0x80 and fields[-1] != timeout and rng.randrange(4) == 0:
+            data = data[:-1] + bytes([rng.randrange(0x80, 0x100)])  # another index, perhaps beyond the table
+        assert read_request(fast, cache, data) == read_request(general, None, data)
+        assert fast.table_bytes == general.table_bytes
+
+
+@pytest.mark.parametrize("size", [1, 255, 256, 16_384, 16_385, 70_000])
+def test_whole_response_has_the_bytes_of_its_three_parts(size):
+    fast, general, data = Client(), Client(), b"%" * size
+    for client in (fast, general):
+        client.send(request(0x01020305, end=True))
+    fast.engine.send_response(0x01020305, RESPONSE_HEADERS, data, TRAILERS)
+    general.engine.send_headers(0x01020305, RESPONSE_HEADERS)
+    general.engine.send_data(0x01020305, [data])
+    general.engine.send_headers(0x01020305, TRAILERS, end_stream=True)
+    sent = fast.read_all()
+    assert data_of(sent, 0x01020305) == data[:65_535]
+    assert sent == general.read_all()
 
 
 def block(*octets: int | bytes) -> bytes:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping  # noqa: TC003 - keeps the lambda types readable
+from itertools import product
 
 import pytest
 
 from etcdpy.raft.errors import LogDiverged
+from etcdpy.raft.log import Log
 from etcdpy.raft.messages import (
     LOCAL_TYPES,
     ConfChange,
@@ -197,6 +199,39 @@ def test_no_read_index_alone_with_other_voters_or_before_the_first_commit_of_the
         assert network[1].read_index_alone() == 0
         network.turn(1)
     assert network[1].read_index_alone() == 2
+
+
+@pytest.mark.parametrize(
+    ("state", "expected"),
+    [
+        (ConfState([1]), True),
+        (ConfState([1], [2]), True),
+        (ConfState([1, 2]), False),
+        (ConfState([2]), False),
+        (ConfState([1], [], [1, 2]), False),
+        (ConfState(), False),
+    ],
+)
+def test_a_member_is_alone_if_it_is_the_only_voter(state: ConfState, expected: bool) -> None:
+    assert RawNode(Config(id=1, randrange=fixed()), conf_state=state).is_alone is expected
+
+
+@pytest.mark.parametrize(
+    ("kind", "expected"), [(ConfChangeType.ADD_LEARNER_NODE, 1), (ConfChangeType.ADD_NODE, 0)]
+)
+def test_read_index_alone_ends_with_a_second_voter(kind, expected):
+    node = leader()[1]
+    node.apply_conf_change(ConfChange(kind, 2))
+    assert node.read_index_alone() == expected
+
+
+@pytest.mark.parametrize("bytes_max", [0, 39, 40, 41, 79, 80, 1000])
+def test_entries_are_read_up_to_a_size_but_at_least_one(bytes_max):
+    log = Log(2, 1, [Entry(1, index, data=bytes(32)) for index in range(3, 7)])
+    assert log.size_bytes == 4 * 40
+    for low, high in product(range(3, 8), range(9)):
+        expected = list(range(low, min(high, 6) + 1))[: max(bytes_max // 40, 1)]
+        assert [entry.index for entry in log.entries_from(low, high, bytes_max)] == expected
 
 
 def test_status_shows_progress_on_a_leader_only() -> None:
