@@ -42,6 +42,9 @@ DIFFERENT_VALUES = {
     "etcd_debugging_lease_renewed_total": "etcd sometimes renews the lease of a Lock or Campaign call",
     "etcd_debugging_mvcc_db_compaction_last": "a time",
     "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds": "the steps of a compaction differ",
+    "etcd_debugging_server_watch_send_loop_watch_stream_": (
+        "etcd does not count a response that was ready before the creation of its watch was sent"
+    ),
     "etcd_disk_backend_commit_duration_seconds": "commits depend on time",
     "etcd_disk_wal_": "etcd writes each batch in two steps, and batches depend on time",
     "etcd_mvcc_db_": "the databases differ",
@@ -287,6 +290,10 @@ def test_values_are_equal(pages: tuple[Scrape, Scrape]) -> None:
     assert different == {}
     assert pages[1].value("etcd_debugging_lease_renewed_total") == 1
     assert proposal_difference(*pages) <= PROPOSAL_DIFFERENCE_MAX
+    for ending in ("seconds_count", "per_event_seconds_count"):
+        name = f"etcd_debugging_server_watch_send_loop_watch_stream_duration_{ending}"
+        # Two watches begin in the past, so their responses may be early.
+        assert 8 <= pages[0].value(name) <= pages[1].value(name) == 10
 
 
 def test_every_exception_is_needed(pages: tuple[Scrape, Scrape]) -> None:
