@@ -4,11 +4,13 @@ import json
 import shutil
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from benchmarks.instructions.__main__ import has_grown
+from benchmarks.instructions.__main__ import chosen, has_grown
+from benchmarks.instructions.settings import Case
 
 ROOT = Path(__file__).resolve().parents[1]
 
@@ -21,6 +23,13 @@ def count(record, *arguments):
 def test_count_may_grow_by_three_percent_and_needs_a_record():
     assert [has_grown(count, 1000) for count in (500, 1030, 1031)] == [False, False, True]
     assert has_grown(1, None)
+
+
+def test_chosen_case_finds_the_store_as_in_a_whole_run():
+    made = []
+    cases = [Case(name, partial(made.append, name), None) for name in ("put", "txn", "get", "page")]
+    assert [(case.name, list(made)) for case in chosen(cases, ["get"])] == [("get", ["put", "txn"])]
+    assert made == ["put", "txn"]
 
 
 @pytest.mark.slow

@@ -15,10 +15,16 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from benchmarks.tools import ToolMissing, commit
 
 from .settings import SETTINGS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from .settings import Case
 
 RECORD = Path(__file__).parent.parent / "results" / "instructions.json"
 GROWTH_MAX = 0.03
@@ -40,14 +46,27 @@ def format_row(name: str, count: int, recorded: int | None) -> str:
     return f"{name:24}{count:>12,}  {change}"
 
 
+def chosen(cases: Iterable[Case], texts: list[str] | None) -> Iterator[Case]:
+    """Yield the cases with one of the texts in their name, each after the calls of all cases before it.
+
+    A count depends on what those calls have left in the store and its caches.
+    """
+    skipped = []
+    for case in cases:
+        if texts and not any(text in case.name for text in texts):
+            skipped.append(case)
+            continue
+        while skipped:
+            skipped.pop(0).load()
+        yield case
+
+
 def count_all(arguments: argparse.Namespace, recorded: dict[str, int]) -> dict[str, int]:
     """Count and print the cases of the chosen settings."""
     counts = {}
     for setting in arguments.settings or SETTINGS:
         with tempfile.TemporaryDirectory(prefix="etcdpy-instructions-") as directory:
-            for case in SETTINGS[setting](Path(directory), arguments.python):
-                if arguments.only and not any(text in case.name for text in arguments.only):
-                    continue
+            for case in chosen(SETTINGS[setting](Path(directory), arguments.python), arguments.only):
                 counts[case.name], profile = case.count()
                 print(format_row(case.name, counts[case.name], recorded.get(case.name)), flush=True)
                 if arguments.profiles:

@@ -46,9 +46,10 @@ START_WAITS = 10
 
 @dataclass(frozen=True)
 class Case:
-    """`count` makes the calls, and returns the instructions for one of them and the file of the profile."""
+    """`load` makes the calls. So does `count`, which returns the instructions per call and the profile."""
 
     name: str
+    load: Callable[[], int]
     count: Callable[[], tuple[int, Path]]
 
 
@@ -72,7 +73,7 @@ class Members:
         assert self.counted.process is not None
         count = partial(self._callgrind.count, self.counted.process.pid)
         for load in loads:
-            yield Case(f"{setting}: {load.__name__.replace('_', ' ')}", partial(count, load))
+            yield Case(f"{setting}: {load.__name__.replace('_', ' ')}", load, partial(count, load))
 
     def move_leader(self, target: ClusterMember) -> None:
         """Make a member the leader."""
@@ -138,7 +139,9 @@ def secured(directory: Path, python: str) -> Iterator[Case]:
         for method, request in _enabling_auth("app"):
             root.call(f"/etcdserverpb.Auth/{method}", [request])
         loads = Loads(partial(members.connect, tls_port, authority.trust(authority.client("app"), ["h2"])))
-        yield from members.cases("secured", loads.put, loads.txn, loads.get, loads.page, loads.event)
+        yield from members.cases(
+            "secured", loads.put, loads.txn, loads.get, loads.page, loads.event, loads.renewal
+        )
 
 
 def _enabling_auth(user: str) -> Iterator[tuple[str, Message]]:
@@ -163,7 +166,9 @@ def three(directory: Path, python: str) -> Iterator[Case]:
         # Now each batch waits for the counted member, so it cannot fall behind and join two of them.
         members.cluster.kill(third)
         yield from members.cases("follower", there.put, there.txn, there.single_put)
-        yield from members.cases("forwarding", here.put, here.txn, here.get, here.renewal)
+        yield from members.cases(
+            "forwarding", here.put, here.txn, here.get, here.renewal, here.page, here.event
+        )
 
 
 SETTINGS = {"alone": alone, "secured": secured, "three": three}
