@@ -1,1 +1,1 @@
-"""Protobuf's wire format, for the messages that are encoded and decoded without message objects."""
+"""Protobuf's wire format and big-endian integers, for what is encoded and decoded without message objects."""

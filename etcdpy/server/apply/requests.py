@@ -99,7 +99,7 @@ def decode_body(kind: str, data: bytes) -> Any:
 
 
 def kind_of(data: bytes) -> str:
-    """Return the kind of an entry that `encode_request` has made, "" for a request of the v2 API."""
+    """Return the kind of an entry that `wrap_request` has made, "" for a request of the v2 API."""
     parts = split_request(data)
     return "" if parts is None else parts[0]
 
