@@ -14,7 +14,7 @@ from benchmarks.tools import ToolMissing
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-IDLE_LOOKS, LOOK_S = 5, 0.02
+IDLE_LOOKS, LOOK_S = 50, 0.002
 # Runs in place of the `etcdpy` command. Valgrind cannot map a terabyte. And it makes each write of the log so
 # slow that the member would treat the disk as slow, so the clock that measures such durations stands still.
 MEMBER_PROGRAM = """
@@ -43,10 +43,10 @@ class Callgrind:
 
     def count(self, pid: int, load: Callable[[], int]) -> tuple[int, Path]:
         """Return the instructions for each call of a load, and the file with their profile."""
-        _wait_until_idle(pid)
+        wait_until_idle(pid, IDLE_LOOKS)
         _control(pid, "--zero" if self._dumps else "--instr=on")
         calls = load()
-        _wait_until_idle(pid)
+        wait_until_idle(pid, IDLE_LOOKS)
         _control(pid, "--dump")
         self._dumps += 1
         profile = self._output.with_suffix(f".{self._dumps}")
@@ -60,10 +60,10 @@ def _control(pid: int, command: str) -> None:
     subprocess.run(["callgrind_control", command, str(pid)], capture_output=True, check=True)
 
 
-def _wait_until_idle(pid: int) -> None:
+def wait_until_idle(pid: int, looks: int = 1) -> None:
     """Wait until the member has finished what follows the responses, such as a flush."""
     idle_looks = 0
-    while idle_looks < IDLE_LOOKS:
+    while idle_looks < looks:
         time.sleep(LOOK_S)
         threads = Path(f"/proc/{pid}/task").glob("*/stat")
         states = {thread.read_text().rpartition(")")[2].split()[0] for thread in threads}

@@ -32,9 +32,13 @@ RANGE = "/etcdserverpb.KV/Range"
 
 
 class Loads:
-    """Calls at one member, with keys and values that vary but are the same in each run."""
+    """Calls at one member, with keys and values that vary but are the same in each run.
 
-    def __init__(self, connect: Callable[[], Connection]) -> None:
+    `settle` waits after each batch of unary calls, so that the next one does not join the end of its work.
+    """
+
+    def __init__(self, connect: Callable[[], Connection], settle: Callable[[], None]) -> None:
+        self._settle = settle
         self._connection, self._watches = connect(), connect()
         self._random = random.Random(1)
 
@@ -105,6 +109,7 @@ class Loads:
     ) -> int:
         for _ in range(calls // batch):
             self._connection.call(path, [request(self._any_key()) for _ in range(batch)])
+            self._settle()
         return calls
 
     def _any_key(self) -> bytes:

@@ -16,7 +16,7 @@ from etcdpy.testing.cluster import Cluster, MemberFailed
 from etcdpy.testing.ports import free_ports
 from tests.support.pki import Authority
 
-from .callgrind import MEMBER_PROGRAM, Callgrind
+from .callgrind import MEMBER_PROGRAM, Callgrind, wait_until_idle
 from .connection import Connection
 from .loads import FLUSH_PUTS, PREFIX, PREFIX_END, Loads
 
@@ -59,19 +59,20 @@ class Members:
     def __init__(self, cluster: Cluster, callgrind: Callgrind, stack: ExitStack) -> None:
         self.cluster, self._callgrind, self._stack = cluster, callgrind, stack
         self.counted = cluster.members[0]
+        assert self.counted.process is not None
+        self._pid = self.counted.process.pid
 
     def connect(self, port: int, tls: ssl.SSLContext | None = None) -> Connection:
         """Open a connection, which is closed with the members."""
         return self._stack.enter_context(closing(Connection(port, tls)))
 
-    def loads(self, member: ClusterMember) -> Loads:
-        """Return the loads for one member."""
-        return Loads(partial(self.connect, member.client_port))
+    def loads(self, port: int, tls: ssl.SSLContext | None = None) -> Loads:
+        """Return the loads for the client port of any member."""
+        return Loads(partial(self.connect, port, tls), partial(wait_until_idle, self._pid))
 
     def cases(self, setting: str, *loads: Callable[[], int]) -> Iterator[Case]:
         """Yield one case for each load."""
-        assert self.counted.process is not None
-        count = partial(self._callgrind.count, self.counted.process.pid)
+        count = partial(self._callgrind.count, self._pid)
         for load in loads:
             yield Case(f"{setting}: {load.__name__.replace('_', ' ')}", load, partial(count, load))
 
@@ -116,7 +117,7 @@ def _wait_ready(cluster: Cluster, member: ClusterMember) -> None:
 def alone(directory: Path, python: str) -> Iterator[Case]:
     """One member, without TLS and auth."""
     with _started(directory, python, free_ports(2)) as members:
-        loads = members.loads(members.counted)
+        loads = members.loads(members.counted.client_port)
         loads.fill()
         yield from members.cases(
             "alone", loads.put, loads.txn, loads.single_put, loads.get, loads.page, loads.event, loads.renewal
@@ -134,11 +135,11 @@ def secured(directory: Path, python: str) -> Iterator[Case]:
         f"--trusted-ca-file={authority.ca}",
     )
     with _started(directory, python, [plain_port, peer_port], *flags) as members:
-        members.loads(members.counted).fill()
+        members.loads(plain_port).fill()
         root = members.connect(plain_port)
         for method, request in _enabling_auth("app"):
             root.call(f"/etcdserverpb.Auth/{method}", [request])
-        loads = Loads(partial(members.connect, tls_port, authority.trust(authority.client("app"), ["h2"])))
+        loads = members.loads(tls_port, authority.trust(authority.client("app"), ["h2"]))
         yield from members.cases(
             "secured", loads.put, loads.txn, loads.get, loads.page, loads.event, loads.renewal
         )
@@ -159,7 +160,7 @@ def three(directory: Path, python: str) -> Iterator[Case]:
     with _started(directory, python, free_ports(6)) as members:
         counted, other, third = members.cluster.members
         members.move_leader(counted)
-        here, there = members.loads(counted), members.loads(other)
+        here, there = members.loads(counted.client_port), members.loads(other.client_port)
         here.fill()
         yield from members.cases("leader", here.put, here.txn, here.single_put, here.get, here.renewal)
         members.move_leader(other)
