@@ -59,7 +59,7 @@ def parse_metrics(text: str) -> Metrics:
         unarchived_age_s=value(_UNARCHIVED_AGE),
         archived_revision=int(value("etcdpy_backup_archived_revision")),
         is_uploader=value("etcdpy_backup_uploader") > 0,
-        gaps=int(value("etcdpy_backup_gaps_total")),
+        gap_closed_at=value("etcdpy_backup_last_gap_timestamp_seconds") or None,
     )
     return Metrics(
         member_id=int(labels_of("etcd_server_id")["server_id"], 16),

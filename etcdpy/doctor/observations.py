@@ -41,13 +41,13 @@ class Backup:
 
     Attributes:
         unarchived_age_s: the age of the oldest entry that it has applied and that is not archived; 0 if none.
-        gaps: how many it has closed since its start.
+        gap_closed_at: when it last closed a gap, in seconds since 1970; None if not since its start.
     """
 
     unarchived_age_s: float = 0.0
     archived_revision: int = 0
     is_uploader: bool = False
-    gaps: int = 0
+    gap_closed_at: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

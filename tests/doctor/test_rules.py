@@ -197,12 +197,24 @@ def test_the_best_informed_member_tells_the_age_of_the_backup():
     assert report(archiving(1)).notes == ("The backup reaches revision 4990; no change is waiting.",)
     assert (report(member(1)).notes, report(member(1)).unarchived_age_s) == ((), None)
     assert codes(archiving(1, 60)) == ""
-    assert codes(archiving(1, gaps=1)) == "backup-gap"
     (finding,) = report(archiving(1, 200), archiving(2, 125), member(3)).findings
     assert (finding.code, finding.text) == (
         "backup-lags",
         "The changes of the last 2m5s are not in the backup.",
     )
+
+
+def test_a_long_backup_interval_is_no_lag():
+    def hourly(age_s):
+        backup = Backup(unarchived_age_s=age_s)
+        return member(1, metrics={"backup": backup, "flags": {"backup-interval": "1h0m0s"}})
+
+    assert [codes(hourly(age_s)) for age_s in (3700, 11_000)] == ["", "backup-lags"]
+    assert codes(hourly(100), archiving(2, 100), member(3)) == "backup-lags"
+
+
+def test_a_gap_in_the_backup_is_reported_for_a_day():
+    assert [codes(archiving(1, gap_closed_at=NOW - hours * 3600)) for hours in (23, 25)] == ["backup-gap", ""]
 
 
 def test_a_member_that_receives_nothing_does_not_vouch_for_the_backup():

@@ -28,7 +28,7 @@ class Report:
     def __init__(self, environment: Environment) -> None:
         self._environment = environment
         self._log, self._clock = environment.member.log, environment.member.clock
-        self.failures = self.gaps = 0
+        self.failures = self.gaps = self._gap_ns = 0
         self._failing: dict[str, float] = {}  # when each task was last reported
         self._behind_at = -math.inf
 
@@ -76,6 +76,7 @@ class Report:
         )
         if gap is not None:
             self.gaps += 1
+            self._gap_ns = self._environment.platform.unix_ns()
             self._log.warn("closed a gap in the backup", after_index=gap.after_index, reason=gap.reason)
 
     def families(
@@ -86,5 +87,6 @@ class Report:
         yield single("etcdpy_backup_failures_total", self.failures)
         yield single("etcdpy_backup_gaps_total", self.gaps)
         yield single("etcdpy_backup_last_base_timestamp_seconds", base_ns / NS_PER_S)
+        yield single("etcdpy_backup_last_gap_timestamp_seconds", self._gap_ns / NS_PER_S)
         yield single("etcdpy_backup_unarchived_age_seconds", age_s)
         yield single("etcdpy_backup_uploader", int(is_uploader))

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.doctor.report import Finding, Level
 from etcdpy.doctor.rules.quorum import State, state_of
-from etcdpy.durations import duration_text
+from etcdpy.durations import duration_text, parse_duration
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -15,6 +16,10 @@ if TYPE_CHECKING:
 
 # The limit of the alert EtcdBackupLags. Another member has taken over by then.
 UNARCHIVED_AGE_S_MAX: Final = 60
+# With a long --backup-interval, the limit is so many of them, as for the log line `backup is behind`.
+UNARCHIVED_INTERVALS_MAX: Final = 3
+# A gap cannot be repaired, so it is reported only for this time.
+GAP_REPORTED_S: Final = 24 * 3600
 
 
 def is_backup_learner(member: Member, seen: Observations) -> bool:
@@ -32,7 +37,7 @@ def unarchived_age_s(seen: Observations) -> int | None:
 def check_backup(seen: Observations) -> Iterator[Finding]:
     """Report an archive that is behind, that no member continues, or that has a gap."""
     current, age_s = _current_backups(seen), unarchived_age_s(seen)
-    if age_s is not None and age_s > UNARCHIVED_AGE_S_MAX:
+    if age_s is not None and age_s > min(_age_limit_s(member) for member, _ in current):
         yield Finding(
             Level.WARNING,
             "backup-lags",
@@ -51,13 +56,14 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
             tuple(member.id for member in archivers),
         )
     for member in seen.members:
-        if member.backup is not None and (gaps := member.backup.gaps):
+        closed_at = None if member.backup is None else member.backup.gap_closed_at
+        if closed_at is not None and seen.now - closed_at < GAP_REPORTED_S:
             yield Finding(
                 Level.WARNING,
                 "backup-gap",
-                f"Since its start, {member.label} has closed {gaps} gap{'s' * (gaps > 1)} in the backup.",
+                f"Within the last day, {member.label} has closed a gap in the backup.",
                 "Moments in a gap cannot be restored; all others can. `etcdpyutl backup list URL` shows the "
-                "gaps and their causes. This finding ends when the member restarts.",
+                "gaps and their causes.",
                 (member.id,),
             )
 
@@ -81,6 +87,14 @@ def describe_backup(seen: Observations) -> Iterator[str]:
                 "--max-learners, which is 1 by default, so no other member can join as a learner. Commands "
                 "with --cluster that learners refuse, such as `endpoint health` and `defrag`, fail on it."
             )
+
+
+def _age_limit_s(member: Member) -> float:
+    interval_s = 0.0
+    if member.metrics is not None:
+        with suppress(ValueError):
+            interval_s = parse_duration(member.metrics.flags.get("backup-interval", ""))
+    return max(UNARCHIVED_AGE_S_MAX, UNARCHIVED_INTERVALS_MAX * interval_s)
 
 
 def _current_backups(seen: Observations) -> list[tuple[Member, Backup]]:

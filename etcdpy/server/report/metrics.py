@@ -11,6 +11,7 @@ import platform
 from typing import TYPE_CHECKING
 
 from etcdpy.config.feature_gates import GATES, STAGES, enabled_stages
+from etcdpy.durations import duration_text
 from etcdpy.metrics import Histogram, doubling, labels
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import name_of
@@ -82,6 +83,7 @@ def _flags(config: Config) -> Family:
         "etcdpy_flags_info",
         election_timeout=str(config.election_timeout_ms),
         auto_compaction_retention=config.auto_compaction_retention,
+        backup_interval=duration_text(config.backup_interval_s),
         listen_client_urls=",".join(config.listen_client_urls),
         listen_peer_urls=",".join(config.listen_peer_urls),
         client_cert_auth=_go_bool(config.client_cert_auth or bool(config.trusted_ca_file)),
