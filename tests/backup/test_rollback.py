@@ -38,7 +38,23 @@ PROGRAM = (sys.executable, "-m", "etcdpy.ctl.main")
 TWELVE = {f"k{number:02}": "old" for number in range(12)}
 
 
-@pytest.fixture(scope="module", params=["candidate", "reference", *OLDER])
+# The command is the same for all servers. So the first group has only these cases, and etcd gets all.
+FIRST_GROUP = (
+    "test_preview_dry_run_and_result",
+    "test_keys_with_a_lease_then_or_now_are_skipped",
+    "test_keys_that_change_meanwhile_are_left_alone",
+    "test_an_interrupted_run_continues_with_its_command",
+)
+
+
+def pytest_generate_tests(metafunc):
+    if "served" in metafunc.fixturenames:
+        marks = [] if metafunc.function.__name__ in FIRST_GROUP else [pytest.mark.slow]
+        servers = [pytest.param("candidate", marks=marks), "reference", *OLDER]
+        metafunc.parametrize("served", servers, indirect=True, scope="module")
+
+
+@pytest.fixture(scope="module")
 def served(request, tmp_path_factory):
     kind = built_kind(request.param) if request.param[0] == "3" else request.getfixturevalue(request.param)
     directory = tmp_path_factory.mktemp("rollback")
@@ -242,6 +258,20 @@ def test_a_transaction_with_an_unknown_outcome(scene, outcome):
     assert (report["keys"], report["transactions"]) == ({"created": list(TWELVE)[1:], "modified": ["k00"]}, 3)
     versions = [pair.version for pair in scene.client.get(prefix(scene.root))]
     assert versions == [1] * 11
+
+
+def test_writes_of_others_are_not_taken_for_a_lost_transaction(scene):
+    then = scene.put(state="up")
+    scene.put(state="down")
+
+    def drop(_send):
+        scene.put(state="starting")
+        scene.put(state="up")
+        raise lost_response()
+
+    scene.on_write = [drop]
+    assert scene.json(then, "--yes")["transactions"] == 0
+    assert scene.keys == {"state": "up"}
 
 
 @pytest.mark.parametrize("cause", ["signal", "lost responses", "no space"])

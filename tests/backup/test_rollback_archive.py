@@ -104,7 +104,10 @@ def test_compacted_revisions_and_times_come_from_an_encrypted_archive(
     scene.run(*scene.command(now, f"--from-backup={stale}", source[1], "--yes"), code=1)
     assert "the archive ends before that moment" in scene.errors
     scene.client.compact(scene.clear())
-    assert "No key confirms" in scene.text(first, f"--from-backup={stale}", source[1], "--dry-run")
+    unconfirmed, timeline = (f"--from-backup={stale}", source[1]), f"--timeline={preview['timeline']}"
+    scene.text(first, *unconfirmed, "--yes", code=1)
+    assert (timeline in scene.errors, scene.keys) == (True, {})
+    assert "No key confirms" in scene.text(first, *unconfirmed, timeline, "--dry-run")
     assert not list(tmp_path.glob("etcdpy-replay-*"))
 
 

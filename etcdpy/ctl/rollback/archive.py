@@ -36,6 +36,10 @@ if TYPE_CHECKING:
 # How long to wait for a moment that is not archived yet: three uploads.
 UPLOAD_WAIT_S: Final = 15.0
 UPLOAD_POLL_S: Final = 1.0
+UNCONFIRMED: Final = (
+    "No key confirms that the archive is this cluster's, because the cluster has compacted its revisions and "
+    "has none of its keys. The cluster id fits, but so does that of each cluster with the same flags."
+)
 
 
 @contextmanager
@@ -56,6 +60,10 @@ def open_archive(history: History, options: Options) -> Iterator[tuple[Target, I
             with _replayed(timeline, moment) as replay:
                 read = partial(_read, replay.store)
                 is_confirmed |= check_keys(history, read, replay.revision)
+                if not is_confirmed and "timeline" not in options.given:
+                    raise NotRestorableError(
+                        f"{UNCONFIRMED} If you know that it is, pass --timeline={timeline.id}"
+                    )
                 notes = tuple(_notes(replay, moment, is_confirmed=is_confirmed))
                 yield Target(replay.revision, timeline.id, notes), history.selection.read(read)
         except OtherHistory as error:
@@ -66,7 +74,7 @@ def open_archive(history: History, options: Options) -> Iterator[tuple[Target, I
 
 
 def _find_moment(history: History, archive: Archive, timeline_id: str, moment: Moment) -> TimelineCatalog:
-    """Return the timeline. If it ends before the moment and the cluster has gone on, wait for the rest."""
+    """Return the timeline. If the cluster has gone on, wait for the moment and for a revision to compare."""
     current, deadline = history.header().revision, time.monotonic() + UPLOAD_WAIT_S
     with Progress("Reading the archive", in_bytes=False):
         while True:
@@ -74,9 +82,11 @@ def _find_moment(history: History, archive: Archive, timeline_id: str, moment: M
             end = timeline.newest()
             if end is None or end.revision >= current:
                 return timeline
-            if end.revision >= (moment.revision or 0) and end.time_ns >= (moment.time_ns or 0):
+            has_moment = end.revision >= (moment.revision or 0) and end.time_ns >= (moment.time_ns or 0)
+            is_late = time.monotonic() >= deadline
+            if has_moment and (is_late or history.has(end.revision)):
                 return timeline
-            if time.monotonic() >= deadline:
+            if is_late:
                 raise NotRestorableError(
                     f"the archive ends before that moment, and the cluster is at revision {current}; "
                     f"`etcdpyctl doctor` shows whether the backup works\n{timeline.describe()}"
@@ -132,11 +142,9 @@ def _notes(replay: Replay, moment: Moment, *, is_confirmed: bool) -> Iterator[st
     yield f"The archive's timeline {replay.timeline.id} had revision {replay.revision} by {when}."
     if moment.time_ns is not None and replay.mark.is_approximate:
         yield "Times near this one are approximate: the member was catching up, so the writes were earlier."
+    yield from (f"Warning: {warning}." for warning in replay.time_warnings)
     if not is_confirmed:
-        yield (
-            "No key confirms that the archive is this cluster's, because the cluster has compacted its "
-            "revisions and has none of its keys. The cluster id fits."
-        )
+        yield UNCONFIRMED
 
 
 def _refusal(timeline: TimelineCatalog, error: OtherHistory) -> str:

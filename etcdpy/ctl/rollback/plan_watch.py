@@ -51,8 +51,9 @@ class Attempt:
         """Record a write to any key."""
         pair = event.kv
         if (mod_revision := self._mod_revisions.get(pair.key)) is not None:
-            self.first_writes.setdefault(pair.key, pair.mod_revision)
-            if is_restored and (mod_revision or pair.version == 1):
+            is_first = self.first_writes.setdefault(pair.key, pair.mod_revision) == pair.mod_revision
+            # After another write, the comparison holds only for a key that has been deleted again.
+            if is_restored and (is_first if mod_revision else pair.version == 1):
                 self._matches[pair.mod_revision] += 1
 
     def find_revision(self) -> int:
