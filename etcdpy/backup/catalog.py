@@ -56,6 +56,7 @@ class Choice:
         mark: the moment, if a time or the newest state was asked for; its index is `last_index`. For a
             revision it is None: only the replay finds the index, and the last segment may go beyond it.
         is_after_end: the time is later than the last mark. The cluster was idle, or the rest is not archived.
+        has_late_writes: the next writes have approximate marks, so they may be older than the time.
     """
 
     base: BaseManifest
@@ -63,6 +64,17 @@ class Choice:
     last_index: int
     mark: Mark | None = None
     is_after_end: bool = False
+    has_late_writes: bool = False
+
+    def time_warnings(self) -> Iterator[str]:
+        """Yield the reasons for which this may not be the state that the cluster had at the time."""
+        if self.is_after_end:
+            yield "the archive ends before that time: the cluster was idle, or its last writes are missing"
+        if self.has_late_writes:
+            yield (
+                "this revision may lack writes from before that time: a member archived the next ones while "
+                "it caught up, so their times are unknown. Choose by revision to include them"
+            )
 
 
 class Catalog:
@@ -92,7 +104,7 @@ class Catalog:
 
     def highest_revision(self) -> int:
         """Return the highest revision in the readable files of all timelines."""
-        return max((end.revision for one in self.timelines if (end := one.newest())), default=0)
+        return max((one.highest_revision() for one in self.timelines), default=0)
 
     def _advice_on_url(self) -> str:
         if {"base", "log"} <= set(self.archive.store.folders()):
@@ -191,6 +203,21 @@ class TimelineCatalog:
         marks = [*(header.marks[-1:] if header else ()), *(one.mark for one in self.bases[-1:])]
         return max(marks, key=lambda mark: mark.index, default=None)
 
+    def highest_revision(self) -> int:
+        """Return the highest revision that its cluster is known to have had, also if it has no base yet."""
+        end = self.newest()
+        return max(self.timeline.start_revision, 0 if end is None else end.revision)
+
+    def gap_reason(self, last_index: int) -> str | None:
+        """Return why the members have not continued the log behind an index. None means a lost file."""
+        later = [one for one in self.bases if one.index > last_index]
+        for base in later:
+            if base.gap is not None and base.gap.after_index <= last_index:
+                return base.gap.reason
+        # A base is uploaded at once, and the last entries before it up to an interval later.
+        is_ahead = len(later) == 1 and bool(self.segments) and self.segments[-1] <= last_index
+        return "the log has not reached the next base" if is_ahead else None
+
     def check_headers(self, advance: Callable[[], object] = lambda: None) -> None:
         """Read all headers, to find the holes that bisection misses. `advance` is called for each."""
         previous = None
@@ -260,7 +287,19 @@ class TimelineCatalog:
         is_end = not is_exact and self.covering(mark.index + 1) is None
         if is_end and self._listed_index_max > mark.index:
             return None
-        return Choice(base, mark.revision, mark.index, mark, is_after_end=is_end and time_ns is not None)
+        if time_ns is None or is_exact:
+            return Choice(base, mark.revision, mark.index, mark)
+        return Choice(base, mark.revision, mark.index, mark, is_end, self._has_late_writes(mark))
+
+    def _has_late_writes(self, mark: Mark) -> bool:
+        """Return whether a write follows a mark before the next exact one."""
+        index = mark.index
+        while header := self.covering(index + 1):
+            for one in header.marks:
+                if one.index > index and (not one.is_approximate or one.revision > mark.revision):
+                    return one.is_approximate
+            index = header.last_index
+        return False
 
     def _refusal(self, revision: int | None, time_ns: int | None) -> NotRestorableError:
         spans, end = self.spans(), self.newest()
@@ -352,9 +391,8 @@ class TimelineCatalog:
         name = names.segment_name(self.id, last_index + 1)
         if name in self.problems:
             return str(self.problems[name])
-        if following is not None and following.gap is not None and following.gap.after_index <= last_index:
-            return f"a gap: {following.gap.reason}"
-        return str(MissingError(name))
+        reason = self.gap_reason(last_index)
+        return str(MissingError(name)) if reason is None else f"a gap: {reason}"
 
     def _read_timeline(self) -> Timeline:
         try:

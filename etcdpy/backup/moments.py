@@ -43,6 +43,8 @@ def parse_time(text: str) -> int:
         raise SettingError(f"{text!r} is not a time {example}") from None
     if moment.tzinfo is None:
         raise SettingError(f"the time {text!r} needs a time of day with a zone, {example}")
+    if not 1970 <= moment.year < 9999:  # the error about a time must be able to show it
+        raise SettingError(f"{text!r} is not a time {example}")
     nanoseconds = re.search(r"[.,]\d{6}(\d{1,3})", plain)  # `datetime` drops them
     microseconds = (moment - datetime.fromtimestamp(0, UTC)) // timedelta(microseconds=1)
     return 1000 * microseconds + (int(nanoseconds[1].ljust(3, "0")) if nanoseconds else 0)

@@ -36,7 +36,7 @@ class Replay:
     Attributes:
         directory: has the database, and is removed with everything in it.
         mark: the first one at the moment or after it, which tells its time.
-        is_after_end: a time was asked for, and the archive ends before it.
+        time_warnings: why this may not be the state at the time that was asked for.
     """
 
     state: State
@@ -44,7 +44,7 @@ class Replay:
     directory: Path
     base: BaseManifest
     mark: Mark
-    is_after_end: bool
+    time_warnings: tuple[str, ...]
 
     @property
     def store(self) -> Store:
@@ -140,7 +140,7 @@ def _attempt(
                 f"the entry with index {choice.last_index} has revision {state.store.revision}, "
                 f"not {choice.revision}\n{timeline.describe()}"
             )
-        yield Replay(state, timeline, directory, base, choice.mark or mark, choice.is_after_end)
+        yield Replay(state, timeline, directory, base, choice.mark or mark, tuple(choice.time_warnings()))
 
 
 def _choose_without(error: DamagedError, timeline: TimelineCatalog, moment: Moment, failed: Choice) -> Choice:

@@ -103,8 +103,7 @@ class _Verification:
                     self._report.entries += len(entries)
                     shown.advance(len(entries))
         except MissingError:
-            gap = None if following is None else following.gap
-            if gap is None or gap.after_index > state.backend.consistent_index:
+            if timeline.gap_reason(state.backend.consistent_index) is None:
                 raise
             return False
         except NewerFormatError:

@@ -20,9 +20,11 @@ from etcdpy.interruption import DeferredSignals
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-__all__ = ["PREFIX", "workspace"]
+__all__ = ["PREFIX", "SUFFIX", "workspace"]
 
 PREFIX: Final = "etcdpy-replay-"
+# People give their own directories names with the prefix, and those must not be removed.
+SUFFIX: Final = ".workspace.tmp"
 # `/tmp` is often small or in memory, and `/var/tmp` is missing in some containers.
 USUAL_PLACES: Final = (Path("/var/tmp"), Path("/tmp"))
 
@@ -61,7 +63,7 @@ def _room(directory: Path) -> int:
 def _create_locked(parent: Path) -> tuple[Path, int]:
     """Create and lock a directory. Another replay may take it for abandoned between the two steps."""
     while True:
-        directory = Path(tempfile.mkdtemp(prefix=PREFIX, dir=parent))
+        directory = Path(tempfile.mkdtemp(prefix=PREFIX, suffix=SUFFIX, dir=parent))
         with suppress(FileNotFoundError):
             descriptor = os.open(directory, os.O_RDONLY)
             with suppress(OSError):  # without locks, as on NFS, nobody removes it either
@@ -72,7 +74,7 @@ def _create_locked(parent: Path) -> tuple[Path, int]:
 
 
 def _remove_abandoned(parent: Path) -> None:
-    for directory in parent.glob(f"{PREFIX}*"):
+    for directory in parent.glob(f"{PREFIX}*{SUFFIX}"):
         with suppress(OSError):
             descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
             try:

@@ -15,7 +15,7 @@ from etcdpy.backup.errors import BackupError, SettingError
 from etcdpy.backup.moments import Moment, parse_time
 from etcdpy.backup.replay import replayed
 from etcdpy.backup.store import open_store
-from etcdpy.backup.workspace import PREFIX, workspace
+from etcdpy.backup.workspace import PREFIX, SUFFIX, workspace
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.apply.requests import encode_request
@@ -151,7 +151,7 @@ def test_temporary_files_are_private_and_removed(recording, tmp_path, monkeypatc
         replayed(timeline, Moment()),
     ):
         pass
-    (temporary / f"{PREFIX}abandoned").mkdir(parents=True)
+    (temporary / f"{PREFIX}abandoned{SUFFIX}").mkdir(parents=True)
     (temporary / "other").mkdir()
     with replayed(timeline, Moment()) as replay, workspace() as second:
         assert set(temporary.iterdir()) == {replay.directory, second, temporary / "other"}

@@ -121,6 +121,28 @@ def test_revisions_never_go_back(recording, points, tmp_path):
     assert result["warnings"] == [f"the archive has later timelines: {OTHER}"]
 
 
+def test_revisions_are_above_those_of_a_timeline_that_has_no_files_yet(url):
+    begun = Timeline(
+        id=OTHER, cluster_id=1, created_ns=1 << 60, reason="restored", start_revision=3 * BILLION
+    )
+    Archive(open_store(url)).create_timeline(begun)
+    error = refused("restore", url, "--data-dir=data", f"--bump-revision={BILLION}", code=128)
+    assert f"timeline {OTHER} has reached {3 * BILLION}" in error
+    assert backup_json("restore", url, "--data-dir=data")["new_revision"] == 4 * BILLION
+
+
+def test_a_time_at_which_no_member_archived_gets_a_warning(recording, points, tmp_path):
+    late = replace(points["leases"], mark=points["leases"].mark._replace(is_approximate=True))
+    url = replace(recording, points=points | {"leases": late}).write(tmp_path / "archive", until="many")
+    flag = f"--time={time_text(late.mark.time_ns - 10**9)}"
+    result = backup_json("export", url, "file", flag)
+    assert result["revision"] == points["keys"].mark.revision
+    assert "may lack writes from before that time" in result["warnings"][0]
+    assert "# Warning: this revision may lack" in run_utl("backup", "restore", url, THREE, flag).output
+    asked = run_utl("backup", "restore", url, THREE, "--time=2100-01-01T00:00Z", "-wjson")
+    assert "ends before that time" in json.loads(asked.output)["warnings"][0]
+
+
 def test_a_time_selects_the_last_moment_before_it_and_clears_nospace(url, points):
     point = points["full"]
     result = backup_json("restore", url, "--data-dir=data", f"--time={time_text(point.mark.time_ns + 10**9)}")
@@ -190,6 +212,9 @@ def test_nothing_is_written_over_existing_data(url):
     Path("data/member").mkdir(parents=True)
     Path("file").write_text("mine")
     Path("link").symlink_to("nowhere")
+    Path("etcdpy-replay-20260131/member").mkdir(parents=True)  # named like a temporary directory
+    backup_json("export", url, "exported")
+    assert Path("etcdpy-replay-20260131/member").exists()
     assert "not empty" in refused("restore", url, "--data-dir=data")
     assert "not empty" in refused("restore", url, "--data-dir=archive")
     assert "exists" in refused("restore", url, "--data-dir=new", "--wal-dir=data")
@@ -262,6 +287,26 @@ def test_a_moment_in_a_recorded_gap_is_refused(recording, points, tmp_path):
     assert backup_json("verify", url)["problems"] == []
 
 
+def test_a_base_that_is_ahead_of_the_log_is_no_damage(recording, points, tmp_path):
+    """The members upload a base at once, and the last entries before it up to an interval later."""
+    url = recording.write(tmp_path / "archive", until="compacted")
+    segment_after(points["deleted"]).unlink()
+    (timeline,) = backup_json("verify", url)["timelines"]
+    assert timeline["spans"][0]["end_reason"] == "a gap: the log has not reached the next base"
+
+    gap = Gap(points["deleted"].mark.index, "the uploader has died")
+    recording.write(tmp_path / "archive", gap=gap)
+    spans = backup_json("verify", url)["timelines"][0]["spans"]
+    assert [span["end_reason"] for span in spans] == [f"a gap: {gap.reason}"] * 2 + [""]
+
+
+def test_a_log_that_ends_before_two_bases_is_missing(recording, points, tmp_path):
+    url = recording.write(tmp_path / "archive", until="auth")
+    for path in sorted(Path("archive", TIMELINE, "log").iterdir())[1:]:
+        path.unlink()
+    assert f"{segment_after(points['keys']).name} is missing" in refused("verify", url)
+
+
 def test_a_log_that_does_not_give_the_members_state_is_noticed(recording, points, tmp_path):
     def without(word):
         first = next(entry for entry in recording.entries if word in entry.data)
@@ -304,6 +349,7 @@ def test_an_encrypted_archive_needs_its_key(recording, points, tmp_path):
         (["--revision=-1"], "must be at least 1"),
         (["--time="], "is not a time"),
         (["--time=2023-11-14T22:20:00"], "with a zone"),
+        (["--time=0001-01-01T00:00:00+01:00"], "is not a time"),
         (["--revision=2", "--time=2023-11-14T22:20:00Z"], "cannot be combined"),
         (["--identity=missing"], "missing"),
         (["more"], "exactly one argument"),

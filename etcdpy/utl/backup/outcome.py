@@ -107,8 +107,7 @@ def _warnings(catalog: Catalog, replay: Replay) -> Iterator[str]:
     timeline, alarms, end = replay.timeline, replay.state.alarms, replay.timeline.newest()
     for one in catalog.timelines:
         yield from (f"{error}; it was not used" for error in one.problems.values())
-    if replay.is_after_end:
-        yield "the archive ends before that time: the cluster was idle, or its last writes were not archived"
+    yield from replay.time_warnings
     if replay.mark.is_approximate:
         yield "a member archived these entries while it caught up, so they are older than their time"
     if end is not None and end.revision == replay.revision and end.index > replay.index:

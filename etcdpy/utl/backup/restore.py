@@ -96,8 +96,10 @@ def _demand_explicit_flags(url: str, moment: Moment, options: Options) -> None:
     commands = _commands(url, options, timeline, choice.revision, index, bump)
     fields = {"timeline": timeline.id, "revision": choice.revision, "index": index, "bump_revision": bump}
     time = "" if choice.mark is None else f", of {time_text(choice.mark.time_ns)}"
-    lines = [f"# revision {choice.revision} of timeline {timeline.id}{time}", *commands.values()]
-    write_result(options, fields | {"commands": commands}, lines)
+    warnings = list(choice.time_warnings())
+    lines = [f"# revision {choice.revision} of timeline {timeline.id}{time}"]
+    lines += [*(f"# Warning: {warning}" for warning in warnings), *commands.values()]
+    write_result(options, fields | {"warnings": warnings, "commands": commands}, lines)
     raise CommandError(
         "nothing was restored: a cluster of several members needs --timeline, --revision and "
         "--bump-revision, because members that choose for themselves can differ. "
@@ -118,11 +120,10 @@ def _new_revision(catalog: Catalog, options: Options, restored: int, below: Iter
 
 def _check_above(catalog: Catalog, restored: int, revision: int, below: Iterable[TimelineCatalog]) -> None:
     for timeline in below:
-        end = timeline.newest()
-        if end is not None and end.revision >= revision:
+        if (highest := timeline.highest_revision()) >= revision:
             raise CommandError(
                 f"--bump-revision={revision - restored} gives revision {revision}, but timeline "
-                f"{timeline.id} has reached {end.revision}, so its clients would miss changes. "
+                f"{timeline.id} has reached {highest}, so its clients would miss changes. "
                 f"Use --bump-revision={safe_revision(catalog) - restored} for all members",
                 EXIT_BAD_ARGUMENTS,
             )
