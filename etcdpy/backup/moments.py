@@ -35,7 +35,8 @@ class Moment:
 def parse_time(text: str) -> int:
     """Return the nanoseconds since 1970 of a time in RFC 3339. Raises SettingError, also without a zone."""
     example = "such as 2026-01-31T14:05:00Z or 2026-01-31T15:05:00+01:00"
-    plain = re.sub(r" *(UTC|GMT)$", "Z", unwrap(text).upper())
+    plain = re.sub(r"( [+-]\d{4}) [A-Z]{3,5}$", r"\1", unwrap(text).upper())  # as Go prints it
+    plain = re.sub(r" *(UTC|GMT)$", "Z", plain)
     plain = re.sub(r" +(?=[+-]\d\d:?\d\d$)", "", plain)
     try:
         moment = datetime.fromisoformat(plain)

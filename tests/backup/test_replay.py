@@ -167,6 +167,7 @@ def test_temporary_files_are_private_and_removed(recording, tmp_path, monkeypatc
         "2023-11-14 23:13:20+01:00",
         "2023-11-14 17:13:20 -0500",
         "2023-11-14 22:13:20 UTC",
+        "2023-11-14 23:13:20 +0100 CET",
     ],
 )
 def test_forms_of_a_time(text):

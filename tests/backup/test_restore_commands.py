@@ -359,6 +359,12 @@ def test_bad_flags(flags, text):
     assert text in refused("restore", "./archive", "--data-dir=data", *flags, code=128)
 
 
+def test_an_empty_initial_cluster_is_not_taken_for_several_members(url):
+    done = run_utl("backup", "restore", url, "--data-dir=data", "--initial-cluster=")
+    assert (done.code != 0, done.output, Path("data").exists()) == (True, "", False)
+    assert "initial cluster" in done.errors
+
+
 def test_a_url_without_an_archive():
     for command in (
         ("list", "./none"),

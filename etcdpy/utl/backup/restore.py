@@ -44,7 +44,7 @@ EXPLICIT_FLAGS: Final = frozenset(("timeline", "revision", "bump-revision"))
 def restore(arguments: Sequence[str], options: Options) -> None:
     """Restore one member. For a cluster of several without explicit flags, only print the commands."""
     url, moment = arguments[0], read_moment(options)
-    is_alone = len(parse_initial_cluster(options.text("initial-cluster"))) == 1
+    is_alone = len(parse_initial_cluster(options.text("initial-cluster"))) <= 1
     if not is_alone and not EXPLICIT_FLAGS.issubset(options.given):
         _demand_explicit_flags(url, moment, options)
     _, layout = read_member_flags(options)
