@@ -71,7 +71,7 @@ def test_compacted_revisions_and_times_come_from_an_encrypted_archive(
     assert "--identity" in scene.errors
 
     preview = scene.decode(scene.run(*scene.command(f"--to-time={between}", *source, "--dry-run", "-wjson")))
-    assert (preview["to_revision"], len(preview["notes"])) == (second, 1)
+    assert (preview["to_revision"], archive.UNCONFIRMED in preview["notes"]) == (second, False)
     assert f"--timeline={preview['timeline']}" in preview["command"]
     scene.put(k0="theirs")
     scene.put(k0=None)
