@@ -84,7 +84,7 @@ def test_member_runs(options: list[str], arguments: list[str], tmp_path: Path) -
     tmp_path.chmod(0o700)
     options = [option.format(directory=tmp_path) for option in options]
     container = docker("run", "--detach", *options, "etcdpy", *arguments)
-    assert docker("exec", container, "etcdctl", "put", "a", "b") == "OK"
+    eventually(lambda: docker("exec", container, "etcdctl", "put", "a", "b") == "OK")
     docker("stop", container)
     assert docker("inspect", "--format={{.State.ExitCode}}", container) == "0"
     docker("rm", "--volumes", container)
