@@ -1,6 +1,7 @@
 """Automatic compaction: when it is due, and to which revision."""
 
 from etcdpy.logs.logger import Logger
+from etcdpy.mvcc.errors import Compacted
 from etcdpy.server.background.auto_compaction import AutoCompactor
 
 
@@ -38,3 +39,11 @@ def test_only_one_compaction_runs_at_a_time() -> None:
     assert compactor.due(600.0, 200) is None
     compactor.finished(601.0, 90, None)
     assert compactor.due(900.0, 200) == 190
+
+
+def test_a_revision_that_was_compacted_already_is_not_proposed_again() -> None:
+    compactor = AutoCompactor("revision", 10, Logger.silent())
+    assert compactor.due(0.0, 50) is None
+    assert compactor.due(300.0, 50) == 40
+    compactor.finished(300.0, 40, Compacted())
+    assert compactor.due(600.0, 50) is None

@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
+from etcdpy.mvcc.errors import Compacted
+
 if TYPE_CHECKING:
     from etcdpy.logs.logger import Logger
 
@@ -68,7 +70,7 @@ class AutoCompactor:
     def finished(self, now: float, revision: int, error: Exception | None) -> None:
         """Record that the proposed compaction has been applied or has failed."""
         self._is_running = False
-        if error is None:
+        if error is None or isinstance(error, Compacted):  # by a client or an earlier leader
             self._compacted = revision
             self._log.info("completed auto compaction", revision=revision)
         else:
