@@ -15,6 +15,9 @@ _IN_MESSAGE: Final = re.compile(r'(?<=://)(?!/)(?:(?!://)[^\s"])+(?=@)')
 # In a setting it may also contain spaces and quotes, and an endpoint needs no scheme.
 _IN_URL: Final = re.compile(r"(?<=://)(?!/)(?:(?!://).)+(?=@)", re.DOTALL)
 _ENDPOINT_USER: Final = re.compile(r"(?<![^=])[^=:/@]+:(?!//)")
+# Options of a URL may be keys or signatures, except for those of `--backup-url`.
+_IN_QUERY: Final = re.compile(r"(?<=[?&])(?!endpoint=|region=)([^?&=]*=)[^&]+")
+_AGE_KEY: Final = re.compile(r"AGE-SECRET-KEY-\w*", re.IGNORECASE)
 # Up to the value. Quotes in a YAML list easily make one argument of a flag, a space and its value.
 _FLAG: Final = re.compile(r"-+([^=\s]*)([=\s]?)")
 
@@ -30,10 +33,13 @@ def hide_in_message(text: str) -> str:
 
 
 def hide_in_setting(value: str, *, is_secret: bool = False) -> str:
-    """Hide the value of a secret setting, and otherwise the credentials of its URLs and endpoints."""
+    """Hide the value of a secret setting, and otherwise private keys and the credentials in URLs."""
     if is_secret and value:
         return HIDDEN
-    return ",".join(map(_hide_in_endpoint, _IN_URL.sub(HIDDEN, value).split(",")))
+    shown = ",".join(map(_hide_in_endpoint, _IN_URL.sub(HIDDEN, value).split(",")))
+    if "://" in shown:
+        shown = _IN_QUERY.sub(rf"\1{HIDDEN}", shown)
+    return _AGE_KEY.sub(HIDDEN, shown)
 
 
 def _hide_in_endpoint(endpoint: str) -> str:
