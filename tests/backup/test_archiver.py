@@ -9,7 +9,7 @@ from etcdpy.backup.archiver.environment import Limits
 from etcdpy.backup.errors import NotRestorableError, StoreError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
-from etcdpy.testing.simulation.machine import EPOCH_S
+from etcdpy.testing.simulation.machine import EPOCH_S, Process
 from tests.backup.simulated import ArchivedCluster
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
@@ -26,6 +26,20 @@ def assert_complete(cluster):
     headers = [timeline.header(index) for index in timeline.segments]
     assert all(one.last_index + 1 == other.first_index for one, other in pairwise(headers))
     cluster.backups.check_files(timeline)
+
+
+def cut_off(cluster, machine):
+    cluster.network.cut(
+        [pair for one in cluster.machines for pair in ((one.id, machine.id), (machine.id, one.id))]
+    )
+
+
+@pytest.fixture
+def clock_error_s(monkeypatch):
+    """A list with the number of seconds that the wall clocks of all members are ahead."""
+    error_s, right_ns = [0], Process._unix_ns
+    monkeypatch.setattr(Process, "_unix_ns", lambda process: right_ns(process) + error_s[0] * 10**9)
+    return error_s
 
 
 def test_members_that_start_together_make_one_timeline_and_one_base():
@@ -82,9 +96,7 @@ def test_no_write_is_unarchived_for_ten_seconds(fault):
     if fault == "store fails":
         cluster.set_down(True, uploader)
     elif fault == "uploader is cut off":
-        cluster.network.cut(
-            [pair for one in cluster.machines for pair in ((one.id, uploader.id), (uploader.id, one.id))]
-        )
+        cut_off(cluster, uploader)
     else:
         uploader.crash()
 
@@ -94,6 +106,22 @@ def test_no_write_is_unarchived_for_ten_seconds(fault):
 
     cluster.write(12.0, after_each=check)
     assert cluster.acknowledged[-1][0] > cluster.clock.now - 1
+
+
+def test_a_member_that_is_cut_off_does_not_claim_that_all_is_archived():
+    """The alert takes the lowest age of all members."""
+    cluster = ArchivedCluster().start()
+    cluster.settle()
+    lonely = next(machine for machine in cluster.machines if machine is not cluster.leader())
+    cut_off(cluster, lonely)
+    cluster.set_down(True)
+    cluster.write(1.0)
+    cluster.run_for(35.0)
+    assert min(cluster.archiver(machine).unarchived_age_s for machine in cluster.machines) > 35
+    cluster.network.cut([])
+    cluster.set_down(False)
+    cluster.settle()
+    assert_complete(cluster)
 
 
 def test_two_uploaders_write_no_overlapping_segments():
@@ -198,6 +226,40 @@ def test_an_archive_that_was_deleted_is_begun_again():
     assert_complete(cluster)
 
 
+def test_an_archive_that_was_replaced_by_an_older_copy_gets_no_hole():
+    cluster = ArchivedCluster(1).start()
+    cluster.write(6.0, pause_s=1.0)
+    files = cluster.backups.store.contents
+    older = dict(files)
+    cluster.write(12.0, pause_s=1.0)
+    files.clear()
+    files.update(older)
+    cluster.write(12.0, pause_s=1.0)
+    cluster.settle()
+    assert_complete(cluster)
+
+
+def test_a_copy_that_cannot_compare_its_log_does_not_continue_the_timeline_of_its_original():
+    original = ArchivedCluster(1, snapshot_count=20).start()
+    original.settle()
+    place = original.archiver(original.machines[0]).backlog.notes.place
+    original.write(2.0, value=b"original")
+    original.settle()
+    files = dict(original.backups.store.contents)
+
+    copy = ArchivedCluster(1, after=original, snapshot_count=20)
+    copy.backups.failing = 1.0
+    copy.start().write(15.0, value=bytes(1000), pause_s=0.1)
+    copy.archiver(copy.machines[0]).backlog.notes.place = place
+    copy.run_for(3.0)
+    copy.machines[0].crash()
+    copy.backups.heal()
+    copy.start().settle()
+    now = copy.backups.store.contents
+    assert {name for name in now if name.startswith(place.timeline_id)} <= set(files)
+    assert [one.choose().revision for one in copy.timelines()] == [original.revision(), copy.revision()]
+
+
 def test_a_new_release_makes_a_base():
     cluster = ArchivedCluster(1).start()
     cluster.settle()
@@ -232,6 +294,34 @@ def test_old_files_are_pruned_and_the_retention_stays_restorable():
     cluster.run_for(30.0)
     assert cluster.backups.stores[cluster.machines[0].id].counts == before
     assert cluster.timeline().choose().revision == cluster.revision()
+
+
+def test_a_clock_that_jumps_ahead_prunes_nothing_and_is_reported(clock_error_s):
+    cluster = ArchivedCluster(1, backup_interval_s=0.5, backup_retention_s=20.0).start()
+    cluster.write(12.0, pause_s=1.0)
+    cluster.machines[0].crash()
+    cluster.backups.releases[cluster.machines[0].id] = "with a second base"
+    cluster.start().write(1.0)
+    clock_error_s[0] = 10**6
+    cluster.write(5.0, pause_s=1.0)
+    assert cluster.timeline().choose(revision=2).revision == 2
+    report = cluster.archiver(cluster.machines[0]).report
+    clock_error_s[0], failures = 0, report.failures
+    cluster.write(1.0)
+    assert report.failures > failures
+
+
+def test_a_base_from_a_clock_that_is_behind_is_not_chosen_for_earlier_times(clock_error_s):
+    cluster = ArchivedCluster(1).start()
+    cluster.write(3.0, pause_s=1.0)
+    cluster.settle()
+    cluster.machines[0].crash()
+    clock_error_s[0] = -100
+    cluster.backups.releases[cluster.machines[0].id] = "with a second base"
+    cluster.start().settle()
+    cluster.run_until(lambda: len(cluster.timeline().bases) == 2)
+    at, revision = cluster.acknowledged[1]
+    assert cluster.timeline().choose(time_ns=int((EPOCH_S + at + 0.5) * 1e9)).revision == revision
 
 
 def test_nothing_counts_as_archived_without_a_base():

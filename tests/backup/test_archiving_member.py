@@ -15,6 +15,7 @@ from etcdpy import bolt, embed
 from etcdpy.backend.volume import Volume
 from etcdpy.backup.archive import Archive
 from etcdpy.backup.archiver import service
+from etcdpy.backup.archiver.backlog import Backlog
 from etcdpy.backup.catalog import Catalog
 from etcdpy.backup.directory_store import DirectoryStore
 from etcdpy.backup.encryption import Identities, generate_identity
@@ -30,6 +31,12 @@ from tests.support.scrape import scrape
 from tests.support.waiting import eventually, wait_until
 
 SECRET = b"a value that nobody may read"
+
+
+@pytest.fixture(autouse=True)
+def patient_stop(monkeypatch):
+    """The tests expect the last upload of a member that stops, also on a slow machine."""
+    monkeypatch.setattr(service, "STOP_S", 60.0)
 
 
 @asynccontextmanager
@@ -116,11 +123,12 @@ def test_the_archive_has_no_tokens(tmp_path, kind):
         # The second start makes another base, because the minimum TTL of leases is another.
         for election_timeout_ms in (100, 700):
             settings = {"auth_token": auth_token, "election_timeout_ms": election_timeout_ms}
-            async with running(tmp_path, **settings) as (_, client):
+            async with running(tmp_path, **settings) as (server, client):
                 if not tokens:
                     await asyncio.to_thread(enable_auth, client)
                 tokens.append((await asyncio.to_thread(client.log_in, "root", "the password")).token)
                 await put(client, value=SECRET)
+                await wait_until(lambda: server.backup.archiver.unarchived_age_s == 0)
                 await wait_until(lambda: len(timeline_at(tmp_path).bases) == len(tokens))
 
     asyncio.run(run())
@@ -146,6 +154,21 @@ def test_a_hanging_store_delays_neither_writes_nor_the_stop(tmp_path, monkeypatc
     finally:
         released.set()
     assert not (tmp_path / "archive").exists()
+
+
+@pytest.mark.parametrize("method", ["note_applied", "tick", "next_segment"])
+def test_a_bug_in_the_archiver_ends_only_the_backup(tmp_path, monkeypatch, method):
+    async def run():
+        async with running(tmp_path) as (server, client):
+            archiver = server.backup.archiver
+            await wait_until(lambda: archiver.unarchived_age_s == 0)
+            monkeypatch.setattr(Backlog, method, lambda _: 1 / 0)
+            await put(client)
+            await wait_until(lambda: archiver.report.failures or server.failed.done())
+            assert await put(client) == 3
+            assert archiver.unarchived_age_s > 0
+
+    asyncio.run(run())
 
 
 def test_an_archive_does_not_fill_the_data_volume(tmp_path, monkeypatch):
@@ -236,6 +259,24 @@ def test_the_settings_are_checked(tmp_path, capsys, monkeypatch, flag, line):
     assert "hidden" not in report
     assert bool(status) == line.startswith("error")
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "shown"),
+    [
+        (
+            "url",
+            "az://a/b?endpoint=http://h:1&sv=1&sig=hidden",
+            "az://a/b?endpoint=http://h:1&sv=***&sig=***",
+        ),
+        ("url", "s3://a?secret_access_key=hid,den&region=eu", "s3://a?secret_access_key=***&region=eu"),
+        ("recipient", "age1public,AGE-SECRET-KEY-1HIDDEN", "age1public,***"),
+    ],
+)
+def test_a_secret_in_a_setting_is_not_logged(name, value, shown):
+    messages = []
+    load([], {f"ETCD_BACKUP_{name.upper()}": value}, messages)
+    assert f"'{shown}'" in str(messages)
 
 
 def test_a_member_with_a_wrong_recipient_does_not_start(tmp_path):

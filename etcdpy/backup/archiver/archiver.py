@@ -20,7 +20,7 @@ from etcdpy.backup.archiver.entries import without_logins
 from etcdpy.backup.archiver.notes import Place
 from etcdpy.backup.archiver.report import Report
 from etcdpy.backup.archiver.survey import End, Survey, look
-from etcdpy.backup.archiver.tasks import Task, in_thread
+from etcdpy.backup.archiver.tasks import Guard, Task, in_thread
 from etcdpy.backup.archiver.timelines import Timelines
 from etcdpy.backup.archiver.upkeep import Upkeep
 from etcdpy.backup.errors import BackupError
@@ -49,6 +49,10 @@ TAKEOVER_SHARE = 0.75
 SEARCH_S = 3600.0
 # After a longer pause of the process, the marks are approximate until it has caught up.
 PAUSE_S = 1.0
+# A member that is cut off or lags sees nothing to archive. So it confirms this often that it has all changes,
+# and after the second time without that, it assumes that there were some.
+CONFIRM_S = 10.0
+UNCONFIRMED_S_MAX = 30.0
 
 
 class Archiver:
@@ -66,27 +70,33 @@ class Archiver:
         self.report = Report(environment)
         self._timelines = Timelines(environment, self.backlog)
         self._bases = Bases(environment, self.backlog)
-        self._upkeep = Upkeep(environment, self._bases, self.report, self._base_made)
-        self._task = Task(member)
+        self._guard = Guard(self._give_up)
+        self._upkeep = Upkeep(environment, self._bases, self.report, self._guard, self._base_made)
+        self._task = Task(member, self._guard)
         self.survey: Survey | None = None
         self.is_uploader = False
         self._has_begun = self._is_new_leader = self._is_confirming = False
         self._leader_found_at: float | None = None
-        self._started_at = self._ticked_at = self._advanced_at = member.clock()
+        self._started_at = self._ticked_at = self._advanced_at = self._confirmed_at = member.clock()
         self._retry_at = self._search_at = self._list_at = self._uploaded_at = -math.inf
         self._looked_bytes = 0
         self._lacking: tuple[int, float] | None = None  # the end that it cannot continue, and since when
         self._finishing: tuple[int, Callable[[], None]] | None = None
 
     def entries_applied(self) -> None:
-        self.backlog.note_applied()
+        self._guard.run(self.backlog.note_applied)
         if not self._has_begun:
-            self._maybe_begin()
+            self._guard.run(self._maybe_begin)
 
     def log_compacting(self) -> None:
-        self.backlog.add_applied()
+        self._guard.run(self.backlog.add_applied)
 
     def tick(self, now: float) -> None:
+        self._guard.run(partial(self._tick, now))
+        if self._guard.error is not None:
+            self.report.gave_up(self._guard.error)
+
+    def _tick(self, now: float) -> None:
         self._watch_leader(now)
         self.backlog.tick()
         self._maybe_begin()
@@ -99,6 +109,11 @@ class Archiver:
 
     def finish(self, done: Callable[[], None]) -> None:
         """Upload all changes so far. Call `done` after that or after a failure, not while it hangs."""
+        self._guard.run(partial(self._finish, done))
+        if self._guard.error is not None:
+            done()
+
+    def _finish(self, done: Callable[[], None]) -> None:
         self.backlog.add_applied()
         self._finishing, self._retry_at = (self.backlog.last_index, done), -math.inf
         if self._has_begun and not self._task.is_running and self.backlog.oldest_change() is not None:
@@ -109,17 +124,29 @@ class Archiver:
         """Give up a base that is being made."""
         self._bases.close()
 
+    def _give_up(self, error: Exception) -> None:
+        """Leave the backup to the other members. The state of this archiver may be wrong."""
+        if self._environment.raises_bugs:
+            raise error
+        self.is_uploader = False
+        self._member.fail_if_damaged(error)
+        self._environment.storage.hold_entries(0)
+        self.close()
+
     @property
     def unarchived_age_s(self) -> float:
         """The age of the oldest change that cannot be restored. Without a base, none can."""
-        since = self.backlog.oldest_change()
+        now, since = self._member.clock(), self.backlog.oldest_change()
+        since = now if since is None else since
         if self.survey is None or self.survey.base is None:
-            since = self._started_at if since is None else min(since, self._started_at)
-        return 0.0 if since is None else self._member.clock() - since
+            since = min(since, self._started_at)
+        if now - self._confirmed_at > UNCONFIRMED_S_MAX or self._guard.error is not None:
+            since = min(since, self._confirmed_at)
+        return now - since
 
     def families(self) -> Iterator[Family]:
         """Yield the metrics."""
-        self.backlog.add_applied()
+        self._guard.run(self.backlog.add_applied)
         survey, index, revision, base_ns = self.survey, 0, 0, 0
         if survey is not None and survey.base is not None:
             index, revision, base_ns = survey.end.index, survey.end.revision, survey.base.time_ns
@@ -166,18 +193,19 @@ class Archiver:
         if member.leader_found_at != self._leader_found_at:
             self._leader_found_at, self._is_new_leader = member.leader_found_at, member.is_leader
             backlog.is_catching_up = True
-        if is_paused or not member.leader_id:
+        if is_paused or not member.leader_id or now - self._confirmed_at > UNCONFIRMED_S_MAX:
             backlog.is_catching_up = True
-        self._confirm_caught_up()
+        self._confirm_caught_up(now)
 
-    def _confirm_caught_up(self) -> None:
+    def _confirm_caught_up(self, now: float) -> None:
         def confirmed(error: Exception | None) -> None:
             self._is_confirming = False
             if error is None and not self._member.is_stopped:
-                self.backlog.add_applied()
-                self.backlog.is_catching_up = False
+                self._guard.run(self.backlog.add_applied)
+                self.backlog.is_catching_up, self._confirmed_at = False, now
 
-        if self.backlog.is_catching_up and self._member.leader_id and not self._is_confirming:
+        is_due = self.backlog.is_catching_up or now - self._confirmed_at >= CONFIRM_S
+        if is_due and self._member.leader_id and not self._is_confirming:
             self._is_confirming = True
             self._member.confirm_read(confirmed)
 
@@ -289,10 +317,12 @@ class Archiver:
             self._bases.drop_copy()
         if found.end.header is not None and (before is None or before.end != found.end):
             self._upkeep.segment_added(found.end.header)
+            self.report.compare_clocks(found.end.header)
         self.survey = found
         if found.end.index != self.backlog.archived_index:
             self.backlog.archived_to(found.end.index)
         self.backlog.notes.place = Place(timeline.id, timeline.created_ns, found.end.index)
+        self.backlog.notes.save()
 
     async def _upload(self) -> None:
         """Upload the next segment."""
@@ -342,7 +372,7 @@ class Archiver:
         is_alone = len(member.state.membership.members) == 1
         if is_alone or member.clock() - self._lacking[1] >= PATIENCE * self._environment.interval_s:
             gap = Gap(index, f"member {member.member_id:x} could not upload the entries: {reason}")
-            if self._upkeep.close_gap(survey.timeline, gap):
+            if self._upkeep.close_gap(survey, gap):
                 self.backlog.needed_from = self.backlog.last_index
 
     def _base_made(self, timeline: Timeline, base: BaseManifest, gap: Gap | None) -> None:

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from etcdpy.backup.archive import BaseWriter
     from etcdpy.backup.archiver.backlog import Backlog
     from etcdpy.backup.archiver.environment import BaseReader, Environment
-    from etcdpy.backup.format import BaseManifest, Gap, Timeline
+    from etcdpy.backup.archiver.survey import Survey
+    from etcdpy.backup.format import BaseManifest, Gap
 
 # One step reads so much, and one job of a thread stores so many steps.
 STEP_BYTES = 64 << 10
@@ -108,14 +109,16 @@ class Bases:
     def drop_copy(self) -> None:
         self._copy = None
 
-    async def make(self, timeline: Timeline, gap: Gap | None) -> BaseManifest:
+    async def make(self, survey: Survey, gap: Gap | None) -> BaseManifest:
         """Store the copy if the timeline begins with it, otherwise the present state. Raises BackupError."""
-        environment = self._environment
+        environment, timeline = self._environment, survey.timeline
         if self._copy is not None and gap is None and self._copy[2].index == timeline.start_index:
             reader: BaseReader = _Copy(*self._copy[:2])
             state = self._copy[2]
         else:
             reader, state = await self._open()
+            # With an earlier time, from a clock that is behind, it would be chosen for earlier moments.
+            state = replace(state, time_ns=max(state.time_ns, survey.newest_time_ns))
         upload_id = names.random_id(environment.platform.randrange(1 << 64))
         begin = partial(environment.archive.begin_base, timeline, replace(state, gap=gap), upload_id)
         self._upload = upload = _Upload(begin, environment.check_room)

@@ -57,6 +57,7 @@ class Environment:
         worker: runs the jobs that block. Several run at once, and one may never end.
         open_snapshot: opens a snapshot of at least everything applied so far, with the data of the v2 store.
         check_room: blocks, and raises StoreError if so many bytes must not be written to the archive.
+        raises_bugs: an unexpected error is raised, for the simulator. Otherwise it ends only the backup.
     """
 
     member: Member
@@ -68,6 +69,7 @@ class Environment:
     check_room: Callable[[int], None] = lambda size: None
     limits: Limits = Limits()
     release: str = __version__
+    raises_bugs: bool = False
 
     @property
     def interval_s(self) -> float:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
+from etcdpy.backup.errors import BackupError
 from etcdpy.durations import duration_text
 from etcdpy.server.report.metric_names import single
 from etcdpy.server.runtime import NS_PER_S
@@ -14,12 +15,13 @@ if TYPE_CHECKING:
 
     from etcdpy.backup.archiver.environment import Environment
     from etcdpy.backup.archiver.survey import Survey
-    from etcdpy.backup.errors import BackupError
     from etcdpy.backup.format import BaseManifest, Gap, SegmentHeader, Timeline
     from etcdpy.metrics import Family
 
 # A warning is repeated after this time. It is also the age of a change at which the backup is behind.
 WARNING_S = 60.0
+# The times in the archive may be so far ahead of the member's clock.
+CLOCK_ERROR_S_MAX = 300
 
 
 class Report:
@@ -30,7 +32,7 @@ class Report:
         self._log, self._clock = environment.member.log, environment.member.clock
         self.failures = self.gaps = self._gap_ns = 0
         self._failing: dict[str, float] = {}  # when each task was last reported
-        self._behind_at = -math.inf
+        self._behind_at = self._gave_up_at = -math.inf
 
     def tick(self, age_s: float) -> None:
         limit_s = max(WARNING_S, 3 * self._environment.interval_s)
@@ -43,6 +45,24 @@ class Report:
         if self._clock() - self._failing.get(task, -math.inf) >= WARNING_S:
             self._failing[task] = self._clock()
             self._log.warn("backup failed", task=task, error=str(error))
+
+    def gave_up(self, error: Exception) -> None:
+        if self._clock() - self._gave_up_at >= WARNING_S:
+            self._gave_up_at = self._clock()
+            self.failures += 1
+            self._log.error("backup failed; restart this member to continue it", error=error)
+
+    def compare_clocks(self, header: SegmentHeader) -> None:
+        """Times in a timeline never decrease, so one that is too late is repeated for all further changes."""
+        ahead_s = (header.marks[-1].time_ns - self._environment.platform.unix_ns()) // NS_PER_S
+        if ahead_s <= CLOCK_ERROR_S_MAX:
+            self.succeeded("record times")
+            return
+        problem = (
+            f"the times in the archive are {duration_text(ahead_s)} ahead of this member's clock; "
+            "correct the clocks of the members, and if the archive is wrong, change --backup-url"
+        )
+        self.failed("record times", BackupError(problem))
 
     def succeeded(self, task: str) -> None:
         if self._failing.pop(task, None) is not None:

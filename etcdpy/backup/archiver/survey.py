@@ -44,6 +44,11 @@ class Survey:
     end: End
     base: BaseManifest | None = None
 
+    @property
+    def newest_time_ns(self) -> int:
+        header = self.end.header
+        return max(header.marks[-1].time_ns if header else 0, self.base.time_ns if self.base else 0)
+
     @classmethod
     def of_new(cls, timeline: Timeline) -> Survey:
         return cls(
@@ -86,6 +91,11 @@ def look(archive: Archive, known: Survey, *, lists: bool) -> Survey | None:
     try:
         if archive.read_timeline(known.timeline.id) != known.timeline:
             return None
+        header = known.end.header
+        if header is not None and archive.find_header(known.timeline.id, header.first_index) != header:
+            # It was pruned, or the archive was replaced by an older copy.
+            found = _list(archive, Survey.of_new(known.timeline))
+            return found if found.end.index > known.end.index else None
         end = None if lists else _follow(archive, known.timeline.id, known.end)
         return _list(archive, known) if end is None else replace(known, end=end)
     except (DamagedError, NewerFormatError):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 if TYPE_CHECKING:
@@ -28,11 +29,32 @@ def in_thread(worker: Worker, job: Callable[[], T]) -> Callback[T]:
     return Callback(lambda done: worker.run(job, done))
 
 
+class Guard:
+    """Runs the archiver's work on the event loop. After an unexpected error it runs nothing any more.
+
+    Args:
+        on_error: receives that error.
+    """
+
+    def __init__(self, on_error: Callable[[Exception], None]) -> None:
+        self._on_error = on_error
+        self.error: Exception | None = None
+
+    def run(self, work: Callable[[], None]) -> None:
+        if self.error is None:
+            try:
+                work()
+            except Exception as error:  # noqa: BLE001 - a backup must not end the member
+                self.error = error
+                self._on_error(error)
+
+
 class Task:
     """Runs one coroutine at a time. It is not continued after the member has stopped."""
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: Member, guard: Guard) -> None:
         self._member = member
+        self._guard = guard
         self._coroutine: Coroutine[Callback[Any], Any, None] | None = None
 
     @property
@@ -45,6 +67,9 @@ class Task:
         self._resume(None, None)
 
     def _resume(self, result: object, error: Exception | None) -> None:
+        self._guard.run(partial(self._step, result, error))
+
+    def _step(self, result: object, error: Exception | None) -> None:
         coroutine = self._coroutine
         assert coroutine is not None, "a callback was called twice"
         if self._member.is_stopped:

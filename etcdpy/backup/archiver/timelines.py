@@ -89,7 +89,10 @@ class Timelines:
         if False in verdicts:
             return False
         place = self._backlog.notes.place
-        was_own = found.timeline == self.created or (place is not None and place.is_in(found.timeline))
+        was_own = found.timeline == self.created
+        if place is not None and place.is_in(found.timeline):
+            # A copy of a data directory has the notes too, so they say nothing about what came later.
+            was_own |= before is not None or ends[-1].index <= place.archived_index
         return True if True in verdicts or was_own else None
 
     async def probe(self) -> None:

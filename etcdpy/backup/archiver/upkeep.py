@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from etcdpy.backup.archiver.environment import Environment
     from etcdpy.backup.archiver.report import Report
     from etcdpy.backup.archiver.survey import Survey
+    from etcdpy.backup.archiver.tasks import Guard
     from etcdpy.backup.format import BaseManifest, Gap, SegmentHeader, Timeline
 
 BASE_S = 24 * 3600.0
@@ -29,6 +30,9 @@ LOG_FACTOR = 2
 BASE_PAUSE = 12
 # The pause after a failed base doubles from one interval up to this.
 RETRY_S_MAX = 300.0
+# Pruning ignores a larger jump of the wall clock, until the clock has been ahead for the second time.
+JUMP_S_MAX = 60
+JUMP_IGNORED_S = 24 * 3600.0
 
 
 class Upkeep:
@@ -43,6 +47,7 @@ class Upkeep:
         environment: Environment,
         bases: Bases,
         report: Report,
+        guard: Guard,
         on_base: Callable[[Timeline, BaseManifest, Gap | None], None],
     ) -> None:
         self._environment = environment
@@ -50,7 +55,7 @@ class Upkeep:
         self._bases = bases
         self._report = report
         self._on_base = on_base
-        self._base_task, self._prune_task = Task(member), Task(member)
+        self._base_task, self._prune_task = Task(member, guard), Task(member, guard)
         self.is_closing_gap = False
         self._retry_at = self._next_base_at = self._prune_at = -math.inf
         self._retry_s = 0.0
@@ -58,6 +63,9 @@ class Upkeep:
         # Sums over the segments that this member has seen.
         self._entries = self._entry_bytes = 0
         self._other_settings_index = 0
+        # The wall clock and the member's clock when they last agreed, and since when the first is ahead.
+        self._agreed = environment.platform.unix_ns(), member.clock()
+        self._jumped_at = math.inf
 
     @property
     def is_making_base(self) -> bool:
@@ -68,7 +76,7 @@ class Upkeep:
         if not self._base_task.is_running and now >= self._retry_at:
             reason = self._reason_for_base(survey, last_index)
             if reason:
-                self._base_task.start(self._make_base(survey.timeline, reason, None))
+                self._base_task.start(self._make_base(survey, reason, None))
         base = survey.base
         if (
             base
@@ -79,11 +87,11 @@ class Upkeep:
             self._prune_at = now + min(PRUNE_S, self._base_s / 4)
             self._prune_task.start(self._prune(base))
 
-    def close_gap(self, timeline: Timeline, gap: Gap) -> bool:
+    def close_gap(self, survey: Survey, gap: Gap) -> bool:
         """Start a base that closes a gap. Return False if it has to wait."""
         if self._base_task.is_running or self._member.clock() < self._retry_at:
             return False
-        self._base_task.start(self._make_base(timeline, "a gap", gap))
+        self._base_task.start(self._make_base(survey, "a gap", gap))
         return True
 
     def segment_added(self, header: SegmentHeader) -> None:
@@ -117,11 +125,11 @@ class Upkeep:
         is_large = log_bytes > max(LOG_FACTOR * base.snapshot.content_bytes, environment.limits.log_bytes_min)
         return "the size of the log" if is_large else ""
 
-    async def _make_base(self, timeline: Timeline, reason: str, gap: Gap | None) -> None:
+    async def _make_base(self, survey: Survey, reason: str, gap: Gap | None) -> None:
         clock, interval_s = self._member.clock, self._environment.interval_s
         started_at, self.is_closing_gap = clock(), gap is not None
         try:
-            base = await self._bases.make(timeline, gap)
+            base = await self._bases.make(survey, gap)
         except BackupError as error:
             self._retry_s = min(max(2 * self._retry_s, interval_s), RETRY_S_MAX)
             self._retry_at, self.is_closing_gap = clock() + self._retry_s, False
@@ -131,11 +139,22 @@ class Upkeep:
         self.is_closing_gap = False
         self._report.succeeded("make a base")
         self._report.base_made(base, gap, reason, clock() - started_at)
-        self._on_base(timeline, base, gap)
+        self._on_base(survey.timeline, base, gap)
+
+    def _trusted_ns(self) -> int:
+        """Return the time without a recent jump ahead, after which all files would look old."""
+        now_ns, now = self._environment.platform.unix_ns(), self._member.clock()
+        expected_ns = self._agreed[0] + int((now - self._agreed[1]) * NS_PER_S)
+        if now_ns - expected_ns > JUMP_S_MAX * NS_PER_S and now - self._jumped_at < JUMP_IGNORED_S:
+            self._jumped_at = min(self._jumped_at, now)
+            self._member.log.warn("the clock has jumped ahead; pruning of the backup ignores that for a day")
+            return expected_ns
+        self._agreed, self._jumped_at = (now_ns, now), math.inf
+        return now_ns
 
     async def _prune(self, newest: BaseManifest) -> None:
         environment, member = self._environment, self._member
-        oldest_ns = environment.platform.unix_ns() - int(member.config.backup_retention_s * NS_PER_S)
+        oldest_ns = self._trusted_ns() - int(member.config.backup_retention_s * NS_PER_S)
         job = partial(prune, environment.archive, newest.timeline, oldest_ns, lambda: member.is_stopped)
         try:
             files = await in_thread(environment.worker, job)

@@ -164,6 +164,7 @@ class SimBackups:
             worker=_Worker(process, self._delay_s),
             open_snapshot=partial(_open_snapshot, process),
             limits=self.limits,
+            raises_bugs=True,
         )
         environment = replace(environment, release=self.releases.get(member_id, environment.release))
         process.member.background.observer = self.archivers[member_id] = Archiver(environment)
