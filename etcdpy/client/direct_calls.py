@@ -1,13 +1,15 @@
 """A fast path for the unary calls of `AsyncClient`: they run in the caller's task.
 
 `grpc.aio` starts a task for each call, which takes two more turns of the event loop. This module calls the
-layer below it. That layer is private, so other releases of grpcio than the known ones use the public way.
+layer below it. That layer is private, so the public way is used with other releases of grpcio than the known
+ones, and if the layer does not have the expected names and arguments.
 """
 
 from __future__ import annotations
 
+import asyncio
 import time
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import grpc
 import grpc.aio
@@ -24,6 +26,7 @@ if TYPE_CHECKING:
 # Raise the second one when the tests of the client pass with a newer release.
 VERSION_MIN: Final = (1, 80)
 VERSION_MAX: Final = (1, 86)
+_PRIVATE_NAMES: Final = {"_AioCall": ("cancel", "is_ok", "status"), "AioRpcStatus": ("code", "details")}
 _CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
 
 
@@ -31,14 +34,13 @@ class DirectMethod:
     """Does what a `grpc.aio.UnaryUnaryMultiCallable` does.
 
     Args:
-        method: the public object, whose channel and path are used.
+        method: the public object, whose channel, path and event loop are used.
         rpc: has the types of the messages.
         running: holds the calls in progress, because closing the channel does not cancel them.
     """
 
     def __init__(self, method: Any, rpc: UnaryRpc[Any, Any], running: set[Any]) -> None:
-        self._start = method._channel.call
-        self._path = method._method
+        self._method = method
         self._handle = (method._registered_call_handle,) if hasattr(method, "_registered_call_handle") else ()
         self._encode = rpc.request.SerializeToString
         self._parse: Callable[[bytes], Message] = rpc.response.FromString
@@ -47,17 +49,37 @@ class DirectMethod:
     @staticmethod
     def can_replace(method: Any) -> bool:
         """Return whether grpcio is a known release, and no tracing library has added interceptors."""
-        version = tuple(int(part) for part in grpc.__version__.split(".")[:2])
-        return VERSION_MIN <= version <= VERSION_MAX and not getattr(method, "_interceptors", True)
+        try:
+            version = tuple(int(part) for part in grpc.__version__.split(".")[:2])
+            layer = cast("Any", grpc)._cython.cygrpc
+            has_names = all(
+                hasattr(getattr(layer, kind), name)
+                for kind, names in _PRIVATE_NAMES.items()
+                for name in names
+            )
+            return VERSION_MIN <= version <= VERSION_MAX and has_names and not method._interceptors
+        except (AttributeError, ValueError):
+            return False
 
     async def call(self, request: Message, *, timeout: float | None, metadata: Metadata) -> Message:
         """Send a request and return its response. Raises `grpc.aio.AioRpcError`."""
         encoded = self._encode(request)
         deadline = None if timeout is None else time.time() + timeout  # noqa: TID251 - grpcio's clock
-        call = self._start(self._path, deadline, None, None, *self._handle)
+        method = self._method
+        call: Any = None
+        exchange: Any = None
+        try:
+            # In another event loop, the request would be sent and its response could not be received.
+            if method._loop is asyncio.get_running_loop():
+                call = method._channel.call(method._method, deadline, None, None, *self._handle)
+                exchange = call.unary_unary(encoded, metadata)
+        except (AttributeError, TypeError):
+            pass  # the private layer has changed; nothing is sent before `exchange` is awaited
+        if exchange is None:
+            return cast("Message", await method(request, timeout=timeout, metadata=metadata))
         self._running.add(call)
         try:
-            response = await call.unary_unary(encoded, metadata)
+            response = await exchange
         except BaseException:
             if call in self._running:  # not in a child process, which leaves its parent's calls alone
                 call.cancel("Locally cancelled by application!")

@@ -4,12 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
+from types import SimpleNamespace
 
 import grpc
 import pytest
 
-from etcdpy.client import AsyncClient, Cancelled, DeadlineExceeded, NoSpace, NotSent, Settings, direct_calls
+from etcdpy.client import (
+    AsyncClient,
+    Cancelled,
+    DeadlineExceeded,
+    NoSpace,
+    NotSent,
+    Settings,
+    Tls,
+    direct_calls,
+)
 from etcdpy.proto import rpc_pb2 as pb
+from tests.support.pki import Authority
 
 
 @pytest.fixture(params=["direct", "public"])
@@ -41,16 +53,19 @@ class Puts:
 
 
 @contextlib.asynccontextmanager
-async def connected():
+async def connected(credentials=None, tls=None):
     puts, server = Puts(), grpc.aio.server()
     handler = grpc.unary_unary_rpc_method_handler(puts.put, pb.PutRequest.FromString)
     server.add_generic_rpc_handlers(
         [grpc.method_handlers_generic_handler("etcdserverpb.KV", {"Put": handler})]
     )
-    port = server.add_insecure_port("127.0.0.1:0")
+    address = "127.0.0.1:0"
+    port = server.add_secure_port(address, credentials) if credentials else server.add_insecure_port(address)
     await server.start()
     try:
-        async with AsyncClient(f"127.0.0.1:{port}", settings=Settings(token="t", timeout=100)) as client:
+        async with AsyncClient(
+            f"127.0.0.1:{port}", settings=Settings(token="t", timeout=100, tls=tls)
+        ) as client:
             yield client, puts
     finally:
         await server.stop(None)
@@ -115,3 +130,70 @@ def test_interceptors_of_a_tracing_library_see_the_calls(monkeypatch):
 
     asyncio.run(main())
     assert seen == [b"k"]
+
+
+def test_tls(is_direct, one_round, tmp_path):
+    authority, stranger = Authority(tmp_path / "ours"), Authority(tmp_path / "other")
+    files = authority.server(hosts=("127.0.0.1",))
+    credentials = grpc.ssl_server_credentials([(files.key.read_bytes(), files.cert.read_bytes())])
+
+    async def put(ca):
+        async with connected(credentials, Tls(ca=ca)) as (client, _):
+            return (await client.put("k", "abc")).header.revision
+
+    assert asyncio.run(put(authority.ca)) == 3
+    with pytest.raises(NotSent, match=r"(?i)certificate"):
+        asyncio.run(put(stranger.ca))
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # grpcio's own
+def test_client_whose_event_loop_is_closed_sends_nothing(is_direct, shared_server):
+    client = shared_server.async_client()
+    asyncio.run(client.put("k", "first"))
+    with pytest.raises(RuntimeError, match="Event loop is closed"):
+        asyncio.run(client.put("k", "second"))
+    del client
+    gc.collect()
+    with shared_server.client() as other:
+        assert other.get("k").value == b"first"
+
+
+@pytest.mark.parametrize(
+    "channel",
+    [
+        SimpleNamespace(),
+        SimpleNamespace(call=lambda: None),
+        SimpleNamespace(call=lambda *_: SimpleNamespace()),
+        SimpleNamespace(call=lambda *_: SimpleNamespace(unary_unary=lambda: None)),
+    ],
+    ids=["no call", "other arguments of call", "no unary_unary", "other arguments of unary_unary"],
+)
+def test_changed_private_layer_is_not_used(monkeypatch, channel):
+    monkeypatch.setattr(direct_calls, "VERSION_MAX", (99, 0))
+    make = grpc.aio._channel.Channel.unary_unary
+
+    class Changed:
+        _channel = channel
+
+        def __init__(self, *arguments, **options):
+            self.method = make(*arguments, **options)
+
+        def __getattr__(self, name):
+            return getattr(self.method, name)
+
+        def __call__(self, *arguments, **options):
+            return self.method(*arguments, **options)
+
+    monkeypatch.setattr(grpc.aio._channel.Channel, "unary_unary", lambda *a, **k: Changed(*a, **k))
+
+    async def main():
+        async with connected() as (client, _):
+            return [(await client.put("k", value)).header.revision for value in ("a", "bc")]
+
+    assert asyncio.run(main()) == [1, 2]
+
+
+@pytest.mark.parametrize("version", ["1.79.9", "1.999.0", "2.0.0rc1", "2rc1", "unknown"])
+def test_other_releases_of_grpcio_use_the_public_way(monkeypatch, version):
+    monkeypatch.setattr(grpc, "__version__", version)
+    assert not direct_calls.DirectMethod.can_replace(SimpleNamespace(_interceptors=[]))
