@@ -12,11 +12,12 @@ signature on a `SyncMixin` and the awaitable one on an `AsyncMixin`.
 from __future__ import annotations
 
 import functools
+from collections.abc import Coroutine
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator
+    from collections.abc import AsyncIterator, Callable, Generator, Iterator
     from types import TracebackType
 
 
@@ -162,8 +163,8 @@ class _ResourceMethod(Generic[P, SyncT, AsyncT]):
         return MethodType(self._awaitable if isinstance(instance, AsyncMixin) else self._blocking, instance)
 
 
-class PendingResource(Generic[AsyncT]):
-    """A resource that is being opened: `await` it, or enter it with `async with`."""
+class PendingResource(Coroutine[Any, Any, AsyncT], Generic[AsyncT]):
+    """A resource that is being opened: `await` it, run it as a task, or enter it with `async with`."""
 
     def __init__(self, coroutine: Coroutine[Any, Any, AsyncT]) -> None:
         self._coroutine = coroutine
@@ -171,6 +172,18 @@ class PendingResource(Generic[AsyncT]):
 
     def __await__(self) -> Generator[Any, Any, AsyncT]:
         return self._coroutine.__await__()
+
+    def send(self, value: Any, /) -> Any:
+        """Continue the coroutine; asyncio's tasks call this."""
+        return self._coroutine.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        """Raise an exception in the coroutine."""
+        return self._coroutine.throw(*error)
+
+    def close(self) -> None:
+        """End the coroutine."""
+        self._coroutine.close()
 
     async def __aenter__(self) -> AsyncT:
         self._resource = await self._coroutine

@@ -17,6 +17,7 @@ from etcdpy.client import (
     InvalidArgument,
     NotHeld,
     Unavailable,
+    async_transport,
     compare,
     op,
     prefix,
@@ -255,7 +256,9 @@ def test_done_says_when_its_outcome_is_unknown(client, queue, clock):
 
 
 @both_leases
-def test_task_that_is_cancelled_at_any_call_keeps_no_item(client, either_server, is_lease_given):
+def test_task_that_is_cancelled_at_any_call_keeps_no_item(client, either_server, monkeypatch, is_lease_given):
+    monkeypatch.setattr(async_transport, "SHIELDED_WAIT_S", TIMEOUT_S)
+
     async def work(queue):
         async with queue.get() as item:
             await item.done(op.put("result", item.value))
@@ -289,6 +292,20 @@ def test_task_that_is_cancelled_at_any_call_keeps_no_item(client, either_server,
         if not is_cancelled:
             break
     assert call_number > 6
+
+
+def test_get_can_run_as_a_task(either_server, client):
+    async def main():
+        async with either_server.async_client() as own:
+            queue = own.queue("q", ttl=TTL_S)
+            cancelled = asyncio.create_task(queue.get())
+            cancelled.cancel()
+            waiting = asyncio.create_task(queue.get())
+            await queue.put("a")
+            async with await waiting as item:
+                return item.value, cancelled.cancelled()
+
+    assert asyncio.run(asyncio.wait_for(main(), TIMEOUT_S)) == (b"a", True)
 
 
 # Size.
