@@ -28,6 +28,7 @@ MOVED: Final[Mapping[str, str]] = {
 # class. If a new name is not enough, a pair gives the advice for users and the implementation in `_ADAPTERS`.
 ALIASES: Final[Mapping[str, Mapping[str, str | tuple[str, str]]]] = {
     "etcdpy.client.errors": {"error_of": "error_from_status", "error_of_rpc": "error_from_rpc"},
+    "etcdpy.client.lock_queue": {"QueueCalls": "LineCalls"},
     "etcdpy.client.rpcs": {"DownRpc": "ServerStreamRpc", "DuplexRpc": "BidirectionalRpc"},
     "etcdpy.config.settings": {"Config.cluster_of_one": "default_initial_cluster"},
     "etcdpy.embed": {"StartRefused": "StartFailed", "Server.front": "api"},

@@ -99,6 +99,17 @@ class ReceiptLease:
     uses: int = 0
 
 
+@dataclass(slots=True)
+class LateWrites:
+    """The writes of one lock's or election's key that have had no response."""
+
+    until: float = 0.0
+    """When the client stops looking for their effect, on the monotonic clock."""
+    values: set[bytes] = field(default_factory=set)
+    claimed_revision: int = 0
+    """The creation revision of the key when it was last used. Its holder need not keep the `Lock` object."""
+
+
 class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]):
     """Renews all leases of a client, three times per TTL."""
 
@@ -109,6 +120,8 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         """Leases that are not renewed any more. They are held for the rest of their TTL."""
         self.claims: WeakValueDictionary[tuple[int, bytes], object] = WeakValueDictionary()
         """By lease id and prefix, the users of lock and election keys."""
+        self.late_writes: dict[tuple[int, bytes], LateWrites] = {}
+        """By lease id and prefix, the writes of such keys that a member may still apply."""
         self.receipts = ReceiptLease()
         self._sent_at: dict[int, deque[float]] = {}
         """By lease id, the send times of the renewals on this stream that have no response yet."""
@@ -230,7 +243,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
     def after_fork(self) -> None:
         """Forget the parent's leases, without running their callbacks."""
         super().after_fork()
-        self._leases, self._is_timer_running = {}, False
+        self._leases, self._is_timer_running, self.late_writes = {}, False, {}
         self._released, self.claims = WeakValueDictionary(), WeakValueDictionary()
 
     # The timer.

@@ -6,17 +6,19 @@ them exclude each other.
 
 from __future__ import annotations
 
-import contextlib
 import time
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import compare, op, rpcs
 from etcdpy.client.errors import EtcdError, NotHeld
 from etcdpy.client.keys import Key, as_bytes
+from etcdpy.client.lease_stream import LateWrites
 from etcdpy.client.waiting_line import Claim, LineCalls, LineEntry
+from etcdpy.deprecated import add_aliases
 
 if TYPE_CHECKING:
     from etcdpy.client.lease import AsyncLease, Lease
+    from etcdpy.client.results import KeyValue
 
 # How long after a write without a response we watch for its effect.
 LATE_WRITE_S_MAX: Final = 3600.0
@@ -48,16 +50,19 @@ class QueueEntry(LineEntry):
                 return False
         return True
 
+    def _name_in_client(self, lease: Lease | AsyncLease) -> tuple[int, bytes]:
+        """Return what identifies the key in all namespaces of the client, which share their leases."""
+        return lease.id, self._client._caller.cluster_key(self._prefix)
+
     def _reserve_key(self, claim: Claim) -> Claim:
         """Let the claim use the key of its lease, unless another does. Return the claim that uses it."""
         assert claim.lease is not None
-        stream = claim.lease._stream
-        name = self._client._caller.cluster_key(self._prefix)  # namespaces share their leases
+        stream, name = claim.lease._stream, self._name_in_client(claim.lease)
         with stream.lock:
-            other = stream.claims.get((claim.lease.id, name))
+            other = stream.claims.get(name)
             if isinstance(other, Claim) and not other.is_removed:
                 return other
-            stream.claims[claim.lease.id, name] = claim
+            stream.claims[name] = claim
         return claim
 
     async def _write_key(self, claim: Claim, value: bytes) -> None:
@@ -66,28 +71,62 @@ class QueueEntry(LineEntry):
         try:
             await self._create_key(claim, value)
         finally:
-            if claim.is_write_uncertain and self._given_lease is not None and claim.lease.is_held:
-                self._transport.run_in_background(self._undo_late_write(claim.key, value), "late-write")
+            if self._given_lease is not None and claim.lease.is_held:
+                self._record_write(claim, value)
 
-    async def _undo_late_write(self, key: bytes, value: bytes) -> None:
+    def _record_write(self, claim: Claim, value: bytes) -> None:
+        """Tell `_undo_late_writes` of a write, and start it for the first one that has had no response."""
+        assert claim.lease is not None
+        stream, name = claim.lease._stream, self._name_in_client(claim.lease)
+        with stream.lock:
+            writes = stream.late_writes.get(name)
+            if claim.is_write_uncertain:
+                if writes is None:
+                    writes = stream.late_writes[name] = LateWrites()
+                    self._transport.run_in_background(self._undo_late_writes(claim.key, writes), "late-write")
+                writes.until = time.monotonic() + LATE_WRITE_S_MAX
+                writes.values.add(value)
+            if writes is not None and claim.revision:
+                writes.claimed_revision = claim.revision
+
+    async def _undo_late_writes(self, key: bytes, writes: LateWrites) -> None:
         """Delete the key whenever it exists without a claim.
 
         A member that was frozen can apply a write after its claim has ended. The key would block the line for
         as long as its lease is renewed.
         """
-        guard = self._new_claim(time.monotonic() + LATE_WRITE_S_MAX)
-        with contextlib.suppress(EtcdError):  # the lease or the client has ended
-            while guard.seconds_left:
+        lease, guard = self._given_lease, self._new_claim(None)
+        assert lease is not None
+        stream, name = lease._stream, self._name_in_client(lease)
+        try:
+            while True:
+                with stream.lock:
+                    guard.deadline = writes.until
+                    if not guard.seconds_left:
+                        del stream.late_writes[name]
+                        return
                 guard.check()
                 found = await self._read(guard, op.get(key))
-                if found.kv is not None and found.kv.value == value:
-                    late = self._new_claim(None)
-                    late.key, late.revision, late.is_withdrawn = key, found.kv.create_revision, True
-                    if (other := self._reserve_key(late)) is not late:
-                        await other.wait_removed(LATE_WRITE_CHECK_S)
-                        continue
-                    await self._remove(late)
-                await self._wait_for_event(guard, key, found.header.revision + 1, lambda _: True)
+                if found.kv is None or await self._undo_if_late(found.kv, writes):
+                    await self._wait_for_event(guard, key, found.header.revision + 1, lambda _: True)
+        except EtcdError:  # the lease or the client has ended
+            with stream.lock:
+                del stream.late_writes[name]
+
+    async def _undo_if_late(self, found: KeyValue, writes: LateWrites) -> bool:
+        """Delete the key if a late write has created it. Return False if that is not known yet."""
+        late = self._new_claim(None)
+        late.key, late.revision, late.is_withdrawn = found.key, found.create_revision, True
+        assert late.lease is not None
+        with late.lease._stream.lock:
+            if found.value not in writes.values or found.create_revision == writes.claimed_revision:
+                return True
+            other = self._reserve_key(late)
+        if other is not late:
+            await other.wait_removed(LATE_WRITE_CHECK_S)
+            return False
+        await self._remove(late)
+        return True
 
     async def _delete_key(self, claim: Claim) -> None:
         revision = claim.revision
@@ -98,3 +137,6 @@ class QueueEntry(LineEntry):
             revision = found.create_revision
         txn = op.txn(compare.create_revision(claim.key, "==", revision), op.delete(claim.key))
         await self._client._send(rpcs.TXN, txn.request, repeatable=True, writes=True)
+
+
+add_aliases(__name__)

@@ -54,12 +54,11 @@ class UniqueEntry(LineEntry):
         await self._create_key(claim, value, compare.missing(self._left_key(claim)))
 
     async def _delete_key(self, claim: Claim) -> None:
-        if deletions := self._deletions(claim):
-            request = op.txn((), deletions).request
-            try:
-                await self._client._send(rpcs.TXN, request, repeatable=True, writes=True)
-            except LeaseNotFound:
-                pass  # the keys have ended with it
+        request = op.txn((), self._deletions(claim)).request
+        try:
+            await self._client._send(rpcs.TXN, request, repeatable=True, writes=True)
+        except LeaseNotFound:
+            pass  # the keys have ended with it
 
     def _deletions(self, claim: Claim) -> list[op.KeyOperation[object]]:
         """Return the operations that remove a claim whose lease lives on."""
@@ -67,4 +66,6 @@ class UniqueEntry(LineEntry):
         if claim.is_write_uncertain:
             # A member that was frozen may still apply the write. Nobody would delete that key.
             return [op.delete(claim.key), op.put(self._left_key(claim), b"", lease=claim.lease.id)]
-        return [op.txn(claim.key_exists, op.delete(claim.key))] if claim.revision else []
+        if not claim.revision:  # the write has failed, so no later claim gets the same key
+            return [op.delete(claim.key)]
+        return [op.txn(claim.key_exists, op.delete(claim.key))]

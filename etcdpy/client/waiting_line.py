@@ -24,7 +24,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, TypeVar
 
 from etcdpy.client import compare, op, rpcs
-from etcdpy.client.errors import Closed, CompactedError, EtcdError, NotHeld, NotSent
+from etcdpy.client.errors import Closed, CompactedError, EtcdError, NotHeld, NotSent, ResourceExhausted
 from etcdpy.client.keys import KeyRange, Keys, prefix
 from etcdpy.client.lease import BaseLease, LeaseCalls
 from etcdpy.client.lease_stream import WAIT_S_MAX
@@ -253,7 +253,9 @@ class LineEntry(ABC):
             claim.is_write_uncertain = False
         except EtcdError as error:
             if isinstance(error, NotSent) or not is_temporary(error):
-                claim.is_write_uncertain = error.maybe_applied
+                # It cannot be applied later. But the write that exceeds the quota has been applied.
+                claim.is_write_uncertain = False
+                claim.key = claim.key if error.maybe_applied else b""
                 raise
             send = partial(self._client._send, rpcs.TXN, txn.request, repeatable=True)
             done = txn.parse(await self._repeat(claim, send))
@@ -423,7 +425,8 @@ class LineEntry(ABC):
                 try:
                     return await self._delete_key(claim)
                 except EtcdError as error:
-                    if not (is_temporary(error) and claim.lease.is_held):
+                    may_pass = is_temporary(error) or isinstance(error, ResourceExhausted)  # full or busy
+                    if not (may_pass and claim.lease.is_held):
                         return None
                 await self._transport.sleep(RETRY_PAUSE_S)
         finally:

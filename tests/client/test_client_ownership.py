@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -15,13 +16,19 @@ from etcdpy.client import (
     AsyncClient,
     DeadlineExceeded,
     EtcdError,
+    NoSpace,
     NotHeld,
+    ResourceExhausted,
     Settings,
     Unavailable,
+    lock_queue,
     op,
     prefix,
     rpcs,
+    waiting_line,
 )
+from etcdpy.client.sync_async import run_sync
+from etcdpy.proto import rpc_pb2 as pb
 from tests.support.waiting import eventually, wait_until
 
 TTL_S = 600
@@ -345,6 +352,110 @@ def test_key_that_a_delayed_write_creates_after_the_release_is_removed(client, m
             leave(entry)
         assert client.call(rpcs.TXN, delayed[0]).succeeded
         assert client.lock("name", ttl=TTL_S).acquire(TIMEOUT_S)
+
+
+def fail_transactions(client, monkeypatch, errors):
+    """Let the next transactions raise the errors in this list, for as long as it has any."""
+    send = client._transport.send
+
+    async def failing_send(endpoint, rpc, *arguments):
+        if rpc is not rpcs.TXN or not errors:
+            return await send(endpoint, rpc, *arguments)
+        raise errors.pop(0)
+
+    monkeypatch.setattr(client._transport, "send", failing_send)
+    monkeypatch.setattr(waiting_line, "RETRY_PAUSE_S", 0)
+
+
+def timed_out():
+    return Unavailable("timed out", grpc.StatusCode.DEADLINE_EXCEEDED)
+
+
+@pytest.fixture
+def guards(client, monkeypatch):
+    """The coroutines that would look for delayed writes in the background. They are not started."""
+    start, found = client._transport.run_in_background, []
+    monkeypatch.setattr(
+        client._transport,
+        "run_in_background",
+        lambda coroutine, name: found.append(coroutine) if name == "late-write" else start(coroutine, name),
+    )
+    yield found
+    for coroutine in found:
+        coroutine.close()
+
+
+def test_lock_whose_object_was_dropped_is_not_taken_for_a_delayed_write(client, monkeypatch, guards):
+    async def time_is_up(self, claim, *arguments):
+        raise NotHeld("the test ends the guard")
+
+    fail_transactions(client, monkeypatch, [timed_out()])
+    with client.lease(TTL_S) as lease:
+        with client.lock("name", lease=lease):
+            pass
+        assert client.lock("name", lease=lease).acquire(0)
+        gc.collect()
+        monkeypatch.setattr(lock_queue.QueueEntry, "_wait_for_event", time_is_up)
+        run_sync(guards[0])
+        assert client.get(prefix("name/")).count == 1
+
+
+def test_one_guard_serves_all_delayed_writes_of_a_key(client, monkeypatch, guards):
+    errors = []
+    fail_transactions(client, monkeypatch, errors)
+    with client.lease(TTL_S) as lease:
+        for _ in range(3):
+            errors.append(timed_out())
+            with client.lock("name", lease=lease):
+                pass
+    assert len(guards) == 1
+
+
+@pytest.mark.parametrize("recipe", ["lock", "semaphore", "queue"])
+def test_key_whose_write_has_exceeded_the_quota_is_removed(client, monkeypatch, guards, recipe):
+    """The write that exceeds the quota is applied. After it, the cluster accepts only deletions."""
+    send = client._transport.send
+
+    async def exceed_quota(endpoint, rpc, *arguments):
+        response = await send(endpoint, rpc, *arguments)
+        if rpc is not rpcs.TXN:
+            return response
+        client._transport.send = send
+        client.call(rpcs.ALARM, pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, **alarm))
+        raise grpc.aio.AioRpcError(
+            grpc.StatusCode.RESOURCE_EXHAUSTED, None, None, "etcdserver: mvcc: database space exceeded"
+        )
+
+    alarm = {"memberID": client.get("k").header.member_id, "alarm": pb.NOSPACE}
+    with client.lease(TTL_S) as lease:
+        request = {
+            "lock": client.lock("name", lease=lease).acquire,
+            "semaphore": client.semaphore("name", 1, lease=lease).acquire,
+            "queue": client.queue("name", lease=lease).get,
+        }[recipe]
+        client._transport.send = exceed_quota
+        try:
+            with pytest.raises(NoSpace):
+                request()
+            assert (client.get(prefix("name")).count, guards) == (0, [])
+        finally:
+            client.call(rpcs.ALARM, pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, **alarm))
+
+
+def test_item_returns_although_an_overloaded_member_has_refused_its_release(client, monkeypatch):
+    def overloaded():
+        text = "etcdserver: too many requests"
+        return grpc.aio.AioRpcError(grpc.StatusCode.RESOURCE_EXHAUSTED, None, None, text)
+
+    with client.lease(TTL_S) as lease:
+        queue = client.queue("name", lease=lease)
+        queue.put("a")
+        item = queue.get()
+        fail_transactions(client, monkeypatch, errors := [overloaded() for _ in range(3)])
+        with pytest.raises(ResourceExhausted):
+            item.release()
+        eventually(lambda: not errors)
+        assert queue.get(TIMEOUT_S).deliveries == 2
 
 
 def test_lease_is_held_although_its_grant_has_waited_for_the_cluster(client, clock, monkeypatch):

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy import deprecated, embed
-from etcdpy.client import Client, errors, results, rpcs
+from etcdpy.client import Client, errors, results, rpcs, waiting_line
 from etcdpy.commandline.completion import SHELLS
 from etcdpy.ctl import main as ctl
 from etcdpy.logs.logger import Level
@@ -48,6 +48,7 @@ def warns(advice: str) -> Iterator[None]:
     [
         ("etcdpy.client.errors", "error_of", errors.error_from_status),
         ("etcdpy.client.errors", "error_of_rpc", errors.error_from_rpc),
+        ("etcdpy.client.lock_queue", "QueueCalls", waiting_line.LineCalls),
         ("etcdpy.client.rpcs", "DownRpc", rpcs.ServerStreamRpc),
         ("etcdpy.client.rpcs", "DuplexRpc", rpcs.BidirectionalRpc),
         ("etcdpy.client.values", "KeyValue", results.KeyValue),
