@@ -6,9 +6,9 @@ import copy
 import functools
 from typing import TYPE_CHECKING, ParamSpec, TypeVar
 
+from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.caller import DEFAULT, Caller, Timeout
 from etcdpy.client.keys import Key, as_bytes
-from etcdpy.client.settings import check_seconds
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 
 if TYPE_CHECKING:
@@ -40,9 +40,8 @@ class Calls:
 
     def within(self, timeout: float | None) -> Self:
         """Return a copy of this client with another timeout per call, in seconds; None for no limit."""
-        check_seconds("timeout", timeout)
         view = copy.copy(self)
-        view._timeout = timeout
+        view._timeout = checked_timeout(timeout)
         return view
 
     def at(self, endpoint: str) -> Self:
@@ -92,6 +91,7 @@ class Calls:
         Raises:
             EtcdError: the subclass for the status.
         """
+        timeout = timeout if timeout is DEFAULT else checked_timeout(timeout)
         return await self._send(
             rpc, request, timeout=timeout, endpoint=endpoint, repeatable=repeatable, writes=not rpc.repeatable
         )

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.client import op, rpcs
+from etcdpy.client.arguments import checked_ttl
 from etcdpy.client.errors import Closed, EtcdError, LeaseNotFound
 from etcdpy.client.keys import prefix
 from etcdpy.client.retry import PAUSE_MAX_S
@@ -98,12 +99,12 @@ class BaseRegistration:
     def __init__(
         self, client: LeaseCalls, service: Key, address: str, metadata: object, name: Key | None, ttl: int
     ) -> None:
-        _check_registration(address, ttl)
+        _check_address(address)
         own_name = checked_name("address", address) if name is None else checked_name("name", name)
         self.key = checked_name("service", service) + b"/" + own_name
         self._client = client
         self._value = encode_instance(Instance(address, metadata))
-        self._ttl = ttl
+        self._ttl = checked_ttl(ttl, is_positive=True)
         self._pid = os.getpid()
         self._lease: BaseLease | None = None
         self._written_with = 0
@@ -156,7 +157,7 @@ class BaseRegistration:
                     await changes._next(LOOK_INTERVAL_S)
             except Closed:
                 return
-            except EtcdError as error:
+            except (EtcdError, OSError, RuntimeError) as error:  # also a file of TLS, or too many threads
                 if not is_failing and not self._follower.has_ended:
                     _log.warning("%r is lost, and cannot be registered again yet: %s", self.key, error)
                 is_failing = True
@@ -220,12 +221,8 @@ class AsyncRegistration(BaseRegistration, AsyncMixin):
         await self._close()
 
 
-def _check_registration(address: object, ttl: object) -> None:
+def _check_address(address: object) -> None:
     if not isinstance(address, str):
         raise TypeError(f'`address` is a text such as "10.0.0.1:80", not {address!r}')
     if not address:
         raise ValueError("`address` is empty")
-    if isinstance(ttl, bool) or not isinstance(ttl, int):
-        raise TypeError(f"`ttl` is a whole number of seconds, not {ttl!r}")
-    if ttl < 1:
-        raise ValueError(f"`ttl` is at least 1 second, not {ttl}")

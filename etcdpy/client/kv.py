@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from typing import TYPE_CHECKING
 
 import grpc
 
 from etcdpy.client import op, rpcs
+from etcdpy.client.arguments import checked_ttl
 from etcdpy.client.base import Calls, operation_method
 from etcdpy.client.errors import EtcdError
 from etcdpy.client.keys import Key, KeyRange, Keys, bounds
 from etcdpy.client.results import KeyValue, PutResult, key_value
+from etcdpy.client.retry import is_stream_interrupted
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -58,12 +61,22 @@ class KvCalls(Calls):
             return await self._run(operation)
         if lease != 0:
             raise ValueError("`ttl` grants a new lease; pass either `ttl` or `lease`")
-        grant = pb.LeaseGrantRequest(TTL=_whole_seconds(ttl))
+        grant = pb.LeaseGrantRequest(TTL=checked_ttl(ttl, is_positive=True))
         deadline = self._caller.deadline(self._timeout)
         # A grant may be repeated, because a lease without keys expires unnoticed.
-        operation.request.lease = (await self._send(rpcs.LEASE_GRANT, grant, repeatable=True)).ID
-        left = None if deadline is None else deadline - time.monotonic()
-        return operation.parse(await self._send(rpcs.PUT, operation.request, timeout=left))
+        granted = operation.request.lease = (await self._send(rpcs.LEASE_GRANT, grant, repeatable=True)).ID
+
+        def left() -> float | None:
+            return None if deadline is None else deadline - time.monotonic()
+
+        try:
+            return operation.parse(await self._send(rpcs.PUT, operation.request, timeout=left()))
+        except EtcdError as error:
+            # Otherwise each refused put would leave a lease behind for the whole TTL.
+            if not error.maybe_applied and not is_stream_interrupted(error):
+                with contextlib.suppress(EtcdError):
+                    await self._send(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=granted), timeout=left())
+            raise
 
     @sync_or_async_iterator
     def pages(
@@ -87,7 +100,7 @@ class KvCalls(Calls):
             CompactedError: the revision was compacted before the end.
         """
         bounds(keys)  # wrong arguments fail here, not in the loop that reads the result
-        if page_size < 0:
+        if page_size and page_size < 0:
             raise ValueError(f"`page_size` is a number of keys, not {page_size}")
         return self._pages(
             keys, page_size=page_size, revision=revision, serializable=serializable, keys_only=keys_only
@@ -150,12 +163,3 @@ class KvCalls(Calls):
                 return
             revision = revision or page.header.revision
             start = page.kvs[-1].key + b"\0"
-
-
-def _whole_seconds(ttl: object) -> int:
-    """Return the time to live of a key. Raises TypeError and ValueError."""
-    if isinstance(ttl, bool) or not isinstance(ttl, int | float):
-        raise TypeError(f"`ttl` is a whole number of seconds, not {ttl!r}")
-    if ttl < 1 or ttl % 1:
-        raise ValueError(f"`ttl` is a whole number of seconds from 1 on, not {ttl!r}")
-    return int(ttl)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 import grpc
 
 from etcdpy.client import lease_stream, rpcs
+from etcdpy.client.arguments import checked_timeout, checked_ttl
 from etcdpy.client.base import Calls
 from etcdpy.client.errors import Cancelled, ForkError, LeaseNotFound
 from etcdpy.client.lease_stream import RENEWALS_PER_TTL, TEXT_NOT_FOUND, WAIT_S_MAX, LeaseHandle, LeaseStream
@@ -93,7 +94,7 @@ class BaseLease:
     @sync_or_async
     async def wait_lost(self, timeout: float | None = None) -> bool:
         """Wait until the renewals end, at most `timeout` seconds. Return whether a loss has ended them."""
-        handle = self._handle
+        handle, timeout = self._handle, checked_timeout(timeout)
         end = math.inf if timeout is None else lease_stream.clock() + timeout
         while handle.is_renewed and self.is_held and (now := lease_stream.clock()) < end:
             wait_s = min(end - now, handle.lease.deadline - now, WAIT_S_MAX)
@@ -195,7 +196,7 @@ class LeaseCalls(Calls):
         return receipts.id
 
     async def _grant(self, ttl: int, id: int) -> pb.LeaseGrantResponse:
-        response = await self._send(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl, ID=id))
+        response = await self._send(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=checked_ttl(ttl), ID=id))
         self._lease_stream.mark_gone(response.ID)  # an earlier lease with this id has ended, with its keys
         return response
 

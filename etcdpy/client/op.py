@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Generic, Literal, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, Literal, Protocol, SupportsIndex, TypeVar
 
 from etcdpy.client import rpcs
 from etcdpy.client.compare import Compare
@@ -210,9 +210,9 @@ class SupportsLease(Protocol):
 def lease_id(lease: SupportsLease | int) -> int:
     """Return the id of a lease that was given as an id or as an object."""
     found = getattr(lease, "id", lease)
-    if not isinstance(found, int):
+    if not isinstance(found, (int, SupportsIndex)):  # the protocol alone is slow
         raise TypeError(f"a lease is a `Lease` or its id as an int, not {lease!r}")
-    return found
+    return int(found)
 
 
 def _as_list(given: object, kind: type[T], expected: str) -> list[T]:

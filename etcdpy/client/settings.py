@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import re
 import ssl
 from dataclasses import dataclass, field, replace
@@ -11,6 +10,7 @@ from urllib.parse import urlsplit
 
 import grpc
 
+from etcdpy.client.arguments import checked_interval, checked_timeout
 from etcdpy.client.errors import NotSent
 from etcdpy.redaction import hide_in_setting
 from etcdpy.text_input import split_list, unwrap
@@ -127,10 +127,13 @@ class Settings:
         tls: object = self.tls
         if not isinstance(tls, Tls | None):
             raise TypeError(f"`tls` is a `Tls`, such as `Tls(ca='ca.pem')`, not {type(tls).__name__}")
-        for name in ("timeout", "dial_timeout", "keepalive_time", "keepalive_timeout", "follow_members"):
-            check_seconds(name, getattr(self, name))
-        if self.follow_members is not None and not 0 < self.follow_members < math.inf:
-            raise ValueError(f"`follow_members` is a positive number of seconds, not {self.follow_members}")
+        object.__setattr__(self, "timeout", checked_timeout(self.timeout))
+        checked_interval(self.dial_timeout, "dial_timeout")
+        checked_interval(self.keepalive_time, "keepalive_time")
+        checked_interval(self.keepalive_timeout or 0, "keepalive_timeout")
+        interval: object = self.follow_members
+        if interval is True or (interval is not None and checked_interval(interval, "follow_members") <= 0):
+            raise ValueError(f"`follow_members` is a positive number of seconds, not {interval}")
 
     def channel_options(self, endpoint: Endpoint) -> list[Option]:
         """Return the options for a grpcio channel."""
@@ -241,12 +244,6 @@ def parse_endpoints(text: str | Iterable[str]) -> tuple[str, ...]:
     if isinstance(text, str):
         return split_list(text)
     return tuple(endpoint for one in text if (endpoint := unwrap(one)))
-
-
-def check_seconds(name: str, seconds: object) -> None:
-    """Raise TypeError unless an argument is a number of seconds or None."""
-    if isinstance(seconds, bool) or not (seconds is None or hasattr(seconds, "__float__")):
-        raise TypeError(f"`{name}` is a number of seconds, not {seconds!r}")
 
 
 def _split_scheme(text: str) -> tuple[str, str]:

@@ -8,9 +8,10 @@ import threading
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
+from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.caller import DEFAULT, Default
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, sync_or_async
-from etcdpy.client.view_arguments import check_function, check_keys, checked_timeout
+from etcdpy.client.view_arguments import check_function, check_keys
 from etcdpy.client.view_changes import AsyncChanges, Changes
 from etcdpy.client.view_follower import Follower
 

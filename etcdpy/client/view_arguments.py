@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import threading
 from typing import TYPE_CHECKING
 
 from etcdpy.client.keys import KeyRange, as_bytes, bounds
@@ -34,17 +33,6 @@ def check_function(name: str, function: object, argument: str) -> None:
         pass  # many built-in functions have no signature
     except TypeError as error:
         raise TypeError(f"`{name}` is called with one argument, {argument}: {error}") from None
-
-
-def checked_timeout(timeout: object) -> float | None:
-    """Return a timeout in seconds, None for no limit. Raises TypeError or ValueError."""
-    if timeout is None:
-        return None
-    if isinstance(timeout, bool) or not isinstance(timeout, int | float):
-        raise TypeError(f"`timeout` is a number of seconds or None, not {timeout!r}")
-    if not timeout >= 0:
-        raise ValueError(f"`timeout` is a number of seconds from 0 on, not {timeout!r}")
-    return None if timeout >= threading.TIMEOUT_MAX else timeout
 
 
 def checked_name(name: str, given: object) -> bytes:

@@ -13,9 +13,9 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypeVar
 
+from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.errors import Closed
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
-from etcdpy.client.view_arguments import checked_timeout
 from etcdpy.client.view_snapshot import differences, snapshot_of
 
 if TYPE_CHECKING:

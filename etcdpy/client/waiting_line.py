@@ -15,7 +15,6 @@ shows when everything is lost.
 
 from __future__ import annotations
 
-import math
 import os
 import time
 from abc import ABC, abstractmethod
@@ -24,6 +23,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, TypeVar
 
 from etcdpy.client import compare, op, rpcs
+from etcdpy.client.arguments import checked_timeout, checked_ttl
 from etcdpy.client.errors import Closed, CompactedError, EtcdError, NotHeld, NotSent, ResourceExhausted
 from etcdpy.client.keys import KeyRange, Keys, prefix
 from etcdpy.client.lease import BaseLease, LeaseCalls
@@ -219,7 +219,7 @@ class LineEntry(ABC):
 
     async def _acquire(self, value: bytes, timeout: float | None) -> bool:
         """Wait until this client is an owner. After `timeout` seconds, leave the line and return False."""
-        deadline = _deadline_after(timeout)
+        deadline = self._client._caller.deadline(checked_timeout(timeout))
         with self._lock:
             if self._claim is not None and self._claim.pid == os.getpid():
                 raise NotHeld(
@@ -445,20 +445,7 @@ def is_temporary(error: EtcdError) -> bool:
 
 def check_lease_arguments(ttl: object, lease: object) -> None:
     """Raise TypeError unless these are the arguments `ttl` and `lease` of a recipe."""
-    if lease is None and not hasattr(ttl, "__index__"):
-        raise TypeError(f"`ttl` is a whole number of seconds, not {ttl!r}")
-    if lease is not None and not isinstance(lease, BaseLease):
+    if lease is None:
+        checked_ttl(ttl)
+    elif not isinstance(lease, BaseLease):
         raise TypeError(f"`lease` is the result of `client.lease` or `client.keep_alive`, not {lease!r}")
-
-
-def _deadline_after(timeout: float | None) -> float | None:
-    """Return the time on the monotonic clock at which a wait ends. Raises TypeError and ValueError."""
-    if timeout is None:
-        return None
-    try:
-        deadline = time.monotonic() + timeout
-    except TypeError:
-        raise TypeError(f"`timeout` is a number of seconds or None, not {timeout!r}") from None
-    if math.isnan(deadline):
-        raise ValueError("`timeout` is a number of seconds or None, not nan")
-    return deadline

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
 import grpc
 
+from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.base import Calls
 from etcdpy.client.errors import Closed, DeadlineExceeded
 from etcdpy.client.keys import Keys, bounds
@@ -30,6 +31,9 @@ if TYPE_CHECKING:
 
     from etcdpy.client.namespace import Namespace
     from etcdpy.client.results import Event
+
+# By the type of events that is wanted, the filter that removes the others.
+_FILTERS: Final = {"put": pb.WatchCreateRequest.NODELETE, "delete": pb.WatchCreateRequest.NOPUT}
 
 
 class BaseWatch:
@@ -81,7 +85,7 @@ class BaseWatch:
             CompactedError: the history that the watch needs was compacted; events were missed.
             EtcdError: the watch has ended for another reason.
         """
-        return await self._next_batch(timeout)
+        return await self._next_batch(checked_timeout(timeout))
 
     @sync_or_async_iterator
     async def batches(self) -> AsyncIterator[Batch]:
@@ -287,7 +291,8 @@ class WatchCalls(Calls):
             fragment=fragment,
         )
         if only is not None:
-            unwanted = pb.WatchCreateRequest.NODELETE if only == "put" else pb.WatchCreateRequest.NOPUT
+            if (unwanted := _FILTERS.get(str(only).lower())) is None:
+                raise ValueError(f'`only` is "put", "delete" or None, not {only!r}')
             request.filters.append(unwanted)
         cls: type[Watch | AsyncWatch] = AsyncWatch if isinstance(self, AsyncMixin) else Watch
         watch = cls(self._watch_stream, keys, request, self._caller.namespace)

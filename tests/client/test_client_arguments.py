@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import copy
+import math
 import pickle  # noqa: TID251 - only our own objects are loaded
+from decimal import Decimal
 
 import grpc
 import pytest
@@ -97,7 +99,7 @@ def test_only_a_write_whose_response_is_too_large_may_have_been_applied(shared_s
         (lambda client: client.put("k", 5), TypeError, "str or bytes, not int"),
         (lambda client: client.put("k", "v", lease="1f"), TypeError, "its id as an int, not '1f'"),
         (lambda client: client.put("k", "v", ttl=0), ValueError, "from 1 on, not 0"),
-        (lambda client: client.put("k", "v", ttl=1.5), ValueError, "whole number of seconds"),
+        (lambda client: client.put("k", "v", ttl=1.5), TypeError, "whole number of seconds"),
         (lambda client: client.put("k", "v", ttl="30s"), TypeError, "whole number of seconds"),
         (lambda client: client.put("k", "v", ttl=30, lease=7), ValueError, "either `ttl` or `lease`"),
         (lambda client: client.put("k", "v", ttl=30, lease=None), ValueError, "either `ttl` or `lease`"),
@@ -111,11 +113,34 @@ def test_only_a_write_whose_response_is_too_large_may_have_been_applied(shared_s
         (lambda client: client.txn(compare.version("k", ">=", 1)), ValueError, "not with '>='"),
         (lambda client: client.within("5s"), TypeError, "number of seconds, not '5s'"),
         (lambda client: Client(timeout="5"), TypeError, "`timeout` is a number of seconds"),
+        (lambda client: client.within(float("nan")), ValueError, "`timeout` is a number of seconds"),
+        (lambda client: Settings(dial_timeout=None), TypeError, "`dial_timeout` is a number of seconds"),
+        (lambda client: client.grant("30"), TypeError, "`ttl` is a whole number of seconds"),
+        (lambda client: client.lease(0.5), TypeError, "`ttl` is a whole number of seconds"),
+        (lambda client: client.watch("k", only="puts"), ValueError, "`only` is"),
+        (
+            lambda client: client.watch("k").next_batch("1"),
+            TypeError,
+            "`timeout` is a number of seconds",
+        ),
+        (lambda client: client.put("", "v", ttl=600), errors.InvalidArgument, "key is not provided"),
         (lambda client: Client(tls=True), TypeError, "`tls` is a `Tls`"),
     ],
 )
-def test_wrong_argument_fails_at_the_call_with_its_cause(shared_server, connect, call, kind, text):
-    client = connect(shared_server.endpoint)
+def test_wrong_argument_fails_at_the_call_with_its_cause(shared_server, connect_running, call, kind, text):
+    client = connect_running(shared_server.endpoint)
     with pytest.raises(kind, match=text):
         call(client)
     assert not client.leases()
+
+
+def test_all_waits_accept_the_same_timeouts(shared_server):
+    with Client(shared_server.endpoint, timeout=math.inf) as client:
+        with client.view("waits") as view, client.watch("waits") as watch, view.changes() as changes:
+            for wait in (watch.next_batch, changes.next, lambda left: view.wait_for_revision(1 << 60, left)):
+                for elapsed in (-1, False, Decimal(0)):
+                    with pytest.raises(TimeoutError):
+                        wait(elapsed)
+            client.put("waits", "", ttl=600.0)
+            assert len(watch.next_batch(math.inf).events) == len(changes.next(math.inf).changes) == 1
+        client.revoke(client.get("waits").kv.lease)
