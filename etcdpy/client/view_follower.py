@@ -11,7 +11,14 @@ from weakref import WeakSet
 import grpc
 
 from etcdpy.client import forks
-from etcdpy.client.errors import Closed, DeadlineExceeded, EtcdError, ForkError, OutOfRange
+from etcdpy.client.errors import (
+    Closed,
+    DeadlineExceeded,
+    EtcdError,
+    FailedPrecondition,
+    ForkError,
+    OutOfRange,
+)
 from etcdpy.client.retry import is_stream_interrupted
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.view_changes import backlog_bytes
@@ -31,9 +38,10 @@ if TYPE_CHECKING:
 
 # Other tasks of the event loop get a turn after so many keys were decoded.
 KEYS_PER_TURN: Final = 2000
-# Events that follow each other more closely are collected for this long. Waking the view and its readers for
-# each one would cost more than receiving it.
-BUSY_PAUSE_S: Final = 0.001
+# If events follow each other within the first time, they are collected for the second. Waking the view and
+# its readers for each one would cost more than receiving it.
+BUSY_GAP_S: Final = 0.001
+BUSY_PAUSE_S: Final = 0.005
 # While somebody waits for a revision, progress is requested after pauses that double from this one.
 PROGRESS_PAUSE_S_MIN: Final = 0.01
 # If the revision has not moved for this long although somebody waits, the keys are listed again.
@@ -236,6 +244,8 @@ class Follower:
             if session is not None and is_stream_interrupted(error) and self._is_needed():
                 self._caller.mark_failed(session.stream.endpoint)
             return error
+        except (OSError, RuntimeError) as cause:  # a file of TLS cannot be used, or no thread can be started
+            return FailedPrecondition(str(cause), grpc.StatusCode.FAILED_PRECONDITION)
         finally:
             self._is_loaded = False
             if session is not None:
@@ -280,7 +290,7 @@ class Follower:
             else:
                 began = time.monotonic()
                 batches = await session.next_batches(max(check_at - began, 0.0))
-                is_busy = bool(batches) and time.monotonic() - began < BUSY_PAUSE_S
+                is_busy = bool(batches) and time.monotonic() - began < BUSY_GAP_S
                 await self._apply(batches)
                 if is_busy and not self._awaited:
                     await self._caller.transport.sleep(BUSY_PAUSE_S)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import math
 import re
+import time
 from typing import TYPE_CHECKING, Final
 
 import grpc
@@ -21,6 +22,7 @@ from etcdpy.client.errors import (
     DeadlineExceeded,
     EtcdError,
     FailedPrecondition,
+    OutOfRange,
     PermissionDenied,
     ResourceExhausted,
     Unavailable,
@@ -46,6 +48,8 @@ PAGE_BYTES: Final = 4 << 20
 # From these patch releases on, the response to a progress request never overtakes events.
 _ORDERED_PROGRESS_SINCE: Final = {(3, 4): 31, (3, 5): 13}
 _CHECK_INTERVAL_S_MIN: Final = 0.05
+# Events that are older than this end the session. A new list is quicker than a backlog that keeps growing.
+LAG_S_MAX: Final = 2.0
 
 
 class ViewStream(WatchStream):
@@ -92,6 +96,10 @@ class Session:
         self._is_progress_ordered: bool | None = None
         self._newest = pb.ResponseHeader()
         """The cluster's id, and the highest term and revision that the member has reported."""
+        self._due = (0, math.inf)
+        """A revision that the cluster has reported, and the time by which its events are due."""
+        self._is_before_due = False
+        """Whether the last events were older than that revision."""
         self._watch = stream.add(
             pb.WatchCreateRequest(key=self._key, range_end=self._range_end, fragment=True)
         )
@@ -118,6 +126,7 @@ class Session:
             self.stream.cancel(probe)
         self._check_alive()
         self._check_revision(pages[0].header.revision)
+        self._due, self._is_before_due = (0, math.inf), False
         return pages
 
     async def next_batches(self, timeout: float) -> list[ReceivedBatch]:
@@ -131,6 +140,7 @@ class Session:
             while (batch := self.stream.pop_batch(watch)) is not None:
                 batches.append(batch)
         if batches:
+            self._check_lag(batches[-1])
             self._newest.revision = max(self._newest.revision, batches[-1].revision)
         return batches
 
@@ -158,11 +168,12 @@ class Session:
         response = await self._caller.call(rpcs.RANGE, request, timeout=self._patience_s, endpoint=endpoint)
         header, newest = response.header, self._newest
         self._check_revision(header.revision)
-        if newest.cluster_id and (
-            header.cluster_id != newest.cluster_id or header.raft_term < newest.raft_term
-        ):
-            raise Unavailable("the endpoint now leads to another cluster", grpc.StatusCode.UNAVAILABLE)
+        self._check_cluster(header)
+        if newest.cluster_id and header.raft_term < newest.raft_term:
+            raise Unavailable("the cluster has gone back to an earlier term", grpc.StatusCode.UNAVAILABLE)
         newest.CopyFrom(header)
+        if not self._is_before_due:
+            self._due = (header.revision, time.monotonic() + LAG_S_MAX)
         return header.revision
 
     def close(self) -> None:
@@ -197,6 +208,7 @@ class Session:
                     raise
                 keys_max = request.limit = request.limit // 2
                 continue
+            self._check_cluster(page.header)  # the client may have moved to another endpoint
             pages.append(page)
             on_page()
             if not page.more:
@@ -221,6 +233,19 @@ class Session:
     def _check_alive(self) -> None:
         if not self.is_alive:
             raise self._watch.error or Closed("the view is closed")
+
+    def _check_cluster(self, header: pb.ResponseHeader) -> None:
+        """Raise an error unless a response comes from the cluster of the watch. A proxy's watch has no id."""
+        if self._newest.cluster_id not in (0, header.cluster_id):
+            raise Unavailable("the endpoints lead to different clusters", grpc.StatusCode.UNAVAILABLE)
+
+    def _check_lag(self, newest: ReceivedBatch) -> None:
+        """Raise an error if the newest events that have arrived are too old."""
+        revision, due_at = self._due
+        self._is_before_due = bool(newest.events) and newest.revision < revision
+        if self._is_before_due and time.monotonic() > due_at:
+            text = f"the events are more than {LAG_S_MAX} s behind the cluster"
+            raise OutOfRange(text, grpc.StatusCode.OUT_OF_RANGE)
 
     def _check_revision(self, revision: int) -> None:
         """Raise an error if a linearizable read has returned a revision before one that was seen already."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import queue
 import shutil
 import subprocess
 
@@ -14,11 +15,15 @@ from etcdpy.client import (
     PermissionDenied,
     Settings,
     Tls,
+    discovery,
     op,
     prefix,
+    rpcs,
     view_follower,
     view_session,
 )
+from etcdpy.client.sync_async import run_sync
+from etcdpy.client.watch_stream import ReceivedBatch
 from etcdpy.testing.ports import free_ports
 from etcdpy.testing.servers import Servers
 from etcdpy.utl.main import main as etcdpyutl
@@ -173,6 +178,66 @@ def test_view_that_falls_behind_a_compaction_lists_again(either_server):
         stream.pop_batch = pop_batch
         view.wait_for_revision(revision)
         assert (len(view), view._follower._session.stream is stream) == (4, False)
+
+
+def test_view_whose_events_arrive_too_late_lists_again(shared_server, monkeypatch):
+    """An event arrives only after a later write and a check of the member; the next one never does."""
+    monkeypatch.setattr(view_session, "LAG_S_MAX", 0)
+    with shared_server.client(timeout=WAIT_S) as client, client.view("late") as view:
+        session, held = view._follower._session, queue.Queue()
+        deliver, session.stream._deliver = session.stream._deliver, lambda *batch: held.put(batch)
+        client.put("late", "1")
+        client.put("late", "2")
+        run_sync(session.check_member())
+        watch, batch = held.get(timeout=WAIT_S)
+        with session.stream.lock:
+            deliver(watch, ReceivedBatch(batch.events[0].kv.mod_revision, batch.events[:1]))
+        eventually(lambda: view.get("late") == b"2" and view.is_connected)
+
+
+def test_list_and_watch_come_from_one_cluster(shared_server, server):
+    """The client moves to an endpoint of another cluster between the watch and the list."""
+    with server.client() as other, shared_server.client() as first:
+        while other.put("whose", "second").header.revision < first.get("whose").header.revision:
+            pass
+        with Client([shared_server.endpoint, server.endpoint], timeout=WAIT_S) as client:
+            caller = client._caller
+            call, left = caller.call, caller.current_endpoint
+
+            def move_then_call(*args, **kwargs):
+                caller.mark_failed(left)
+                return call(*args, **kwargs)
+
+            caller.call = move_then_call
+            view = client.view("whose")
+            assert (view["whose"], view._follower._session.stream.endpoint.text) == (
+                b"second",
+                server.endpoint,
+            )
+
+
+@pytest.mark.parametrize("error", [OSError("ca.pem is missing"), RuntimeError("can't start new thread")])
+def test_view_and_registration_outlive_local_errors(shared_server, monkeypatch, error):
+    monkeypatch.setattr(view_follower, "REFUSAL_PAUSE_S", 0.01)
+    monkeypatch.setattr(discovery, "PAUSE_MAX_S", 0.01)
+    settings = Settings(endpoints=shared_server.endpoint, timeout=WAIT_S, keepalive_time=600)  # no checks
+    with Client(settings=settings) as client, Client(settings=settings) as other:
+        registration, service = client.register("local", "a:1"), client.discover("local")
+        failed = []
+
+        async def fail(rpc, *_, **__):
+            failed.append(rpc)
+            raise error
+
+        client._caller.call = fail
+        service._follower._session.stream.reopen()
+        other.delete(registration.key)
+        eventually(lambda: rpcs.PUT in failed and rpcs.RANGE in failed)
+        del client._caller.call
+        eventually(lambda: other.get(registration.key))
+        service.wait_for_revision(other.get(registration.key).header.revision)
+        assert service.addresses == ["a:1"]
+        registration.close()
 
 
 @pytest.mark.external  # it takes too long for the first group
