@@ -109,6 +109,8 @@ class BaseRegistration:
         self._lease: BaseLease | None = None
         self._written_with = 0
         """The lease with which the key was last written."""
+        self._unseen_revision = 0
+        """The revision of that write until the follower has it. Before, the key seems to be missing."""
         self._follower = Follower(client._caller, self.key, None, is_async=isinstance(self, AsyncMixin))
 
     @property
@@ -167,9 +169,11 @@ class BaseRegistration:
         lease = self._lease
         if lease is None or not lease.is_held or self._written_with != lease.id:
             return True
-        if not self._follower.is_connected:
+        snapshot = self._follower.snapshot
+        if not self._follower.is_connected or snapshot.revision < self._unseen_revision:
             return False
-        kv = self._follower.snapshot.kv(self.key)
+        self._unseen_revision = 0  # a restore may lower the revision
+        kv = snapshot.kv(self.key)
         # A key with another lease belongs to another process. Taking it back would never end.
         return kv is None or kv.lease == 0 or (kv.lease == lease.id and kv.value != self._value)
 
@@ -179,7 +183,8 @@ class BaseRegistration:
             revision = await self._put()
         except LeaseNotFound:
             revision = await self._put()
-        # Otherwise the key would still seem to be missing.
+        self._unseen_revision = revision
+        # Otherwise `is_registered` would still be false.
         with contextlib.suppress(TimeoutError):
             await self._follower.wait_for_revision(revision, LOOK_INTERVAL_S)
 

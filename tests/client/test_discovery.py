@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from etcdpy.client import AsyncClient, Client, Instance, discovery, prefix
+from etcdpy.client import AsyncClient, Client, Instance, discovery, prefix, view_session
 from tests.support.waiting import eventually
 
 WAIT_S = 30
@@ -59,6 +59,12 @@ def test_registers_again_after_a_loss(client, either_server, clock):
             lose(kv)
             eventually(lambda kv=kv: is_written_after(kv.mod_revision) and registration.is_registered)
         assert other.get("web/a:1").kv.lease != kv.lease
+
+
+def test_key_whose_event_is_late_is_not_written_again(client, monkeypatch):
+    monkeypatch.setattr(view_session.ViewStream, "_deliver", lambda *_: None)
+    with client.register("web", "a:1") as registration:
+        assert (registration._needs_write(), client.get("web/a:1").kv.version) == (False, 1)
 
 
 def test_two_registrations_of_one_address_do_not_fight(client):

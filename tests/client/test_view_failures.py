@@ -182,7 +182,7 @@ def test_view_that_falls_behind_a_compaction_lists_again(either_server):
 
 def test_view_whose_events_arrive_too_late_lists_again(shared_server, monkeypatch):
     """An event arrives only after a later write and a check of the member; the next one never does."""
-    monkeypatch.setattr(view_session, "LAG_S_MAX", 0)
+    monkeypatch.setattr(view_session, "LAG_S_MAX", -1)
     with shared_server.client(timeout=WAIT_S) as client, client.view("late") as view:
         session, held = view._follower._session, queue.Queue()
         deliver, session.stream._deliver = session.stream._deliver, lambda *batch: held.put(batch)
