@@ -108,6 +108,25 @@ def test_nothing_is_stored_in_plain_text_with_a_recipient(tmp_path):
     assert all(body.startswith(b"age-encryption.org/v1\n") for body in bodies)
 
 
+def test_a_member_without_a_recipient_does_not_continue_an_encrypted_archive(tmp_path):
+    identity, recipient = generate_identity()
+
+    async def run():
+        async with running(tmp_path, backup_recipient=(recipient,)) as (server, client):
+            await wait_until(lambda: server.backup.archiver.unarchived_age_s == 0)
+        before = stored_bytes(tmp_path)
+        async with running(tmp_path) as (server, client):
+            await put(client, b"key", SECRET)
+            archiver = server.backup.archiver
+            await wait_until(lambda: archiver.report.failures or archiver.unarchived_age_s == 0)
+        assert stored_bytes(tmp_path) == before
+        async with running(tmp_path, backup_recipient=(recipient,)) as (server, client):
+            await wait_until(lambda: server.backup.archiver.unarchived_age_s == 0)
+
+    asyncio.run(run())
+    assert SECRET in unpacked_bytes(timeline_at(tmp_path, identity))
+
+
 @pytest.mark.parametrize("kind", ["simple", "jwt"])
 def test_the_archive_has_no_tokens(tmp_path, kind):
     (tmp_path / "key").write_bytes(bytes(range(65, 129)))

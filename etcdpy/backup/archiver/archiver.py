@@ -262,6 +262,9 @@ class Archiver:
         is_due = clock() >= self._upload_at()
         self._is_new_leader &= not is_due
         self.is_uploader |= is_due or (survey.base is None and is_late)
+        if self.is_uploader and survey.is_encrypted and not self._environment.archive.recipients:
+            self.is_uploader = False
+            raise BackupError("the archive is encrypted: set --backup-recipient, or use another --backup-url")
         await self._timelines.probe()
         if self.is_uploader and survey.base is None:
             self._upkeep.tick(survey, backlog.last_index)
@@ -351,7 +354,6 @@ class Archiver:
                 anchor=before.end.anchor,
             )
 
-        self.report.uploading(before.end.header)
         header = await in_thread(environment.worker, write)
         end = End.of_segment(header)
         if not await self._timelines.is_own(Survey(before.timeline, end), before):

@@ -81,10 +81,6 @@ class Report:
             timeline=timeline.id,
         )
 
-    def uploading(self, previous: SegmentHeader | None) -> None:
-        if previous is not None and previous.recipients and not self._environment.archive.recipients:
-            self._log.warn("continuing an encrypted backup without encryption; set --backup-recipient")
-
     def base_made(self, base: BaseManifest, gap: Gap | None, reason: str, took_s: float) -> None:
         self._log.info(
             "made a base of the backup",

@@ -49,6 +49,11 @@ class Survey:
         header = self.end.header
         return max(header.marks[-1].time_ns if header else 0, self.base.time_ns if self.base else 0)
 
+    @property
+    def is_encrypted(self) -> bool:
+        """Whether the last segment or the newest base is."""
+        return any(file is not None and file.recipients for file in (self.end.header, self.base))
+
     @classmethod
     def of_new(cls, timeline: Timeline) -> Survey:
         return cls(
