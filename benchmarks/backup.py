@@ -23,7 +23,7 @@ from tests.support.waiting import eventually
 from .tools import RUN_SECONDS_MAX, cpu_seconds, machine, memory_bytes, report, run_loadgen
 
 # Callers, connections and puts of one round.
-LOADS = ((1, 1, 10_000), (100, 10, 60_000))
+LOADS = ((1, 1, 1_500), (100, 10, 20_000))
 KEYS = (100_000, 1_000_000)
 RATE_SHARE_MIN = 0.95
 PUT_MS_MAX = 100.0
@@ -32,36 +32,40 @@ AGE = "etcdpy_backup_unarchived_age_seconds"
 
 
 def compare_puts(kind: Kind, directory: Path, flags: list[str], rounds: int, scale: float) -> list[dict]:
-    """Return the medians of both servers for each load. The processor time includes the last upload."""
+    """Return the figures of both servers for each load."""
     flags = [f"--backup-url=file://{directory}/archive", *flags]
-    results = []
     with Server(kind, directory / "plain") as plain, Server(kind, directory / "archived", flags) as archived:
-        for callers, connections, count in LOADS:
-            load = {"callers": callers, "connections": connections, "count": int(count * scale)}
-            samples = [[measure_puts(server, load) for server in (plain, archived)] for _ in range(rounds)]
-            (rate, cpu_us), (backup_rate, backup_cpu_us) = (
-                [statistics.median(values) for values in zip(*side, strict=True)]
-                for side in zip(*samples, strict=True)
+        return [
+            measure_puts(
+                plain, archived, rounds, callers=callers, connections=links, count=int(count * scale)
             )
-            results.append(
-                {
-                    "callers": callers,
-                    "rate": round(rate),
-                    "rate_with_backup": round(backup_rate),
-                    "rate_share": round(backup_rate / rate, 3),
-                    "cpu_us": round(cpu_us, 1),
-                    "cpu_us_with_backup": round(backup_cpu_us, 1),
-                }
-            )
-    return results
+            for callers, links, count in LOADS
+        ]
 
 
-def measure_puts(server: Server, load: dict[str, int]) -> tuple[float, float]:
-    before = cpu_seconds(server.pid)
-    rate = run_loadgen(server.endpoint, "put", **load).rate
+def measure_puts(plain: Server, archived: Server, rounds: int, **load: int) -> dict:
+    """Compare the rates in each round, because the machine's speed drifts by more than the difference.
+
+    The processor time is that of all rounds and the last upload.
+    """
+    servers = (plain, archived)
+    before = [cpu_seconds(server.pid) for server in servers]
+    rates: list[list[float]] = [[], []]
+    for number in range(rounds):
+        for side in (number % 2, 1 - number % 2):
+            rates[side].append(run_loadgen(servers[side].endpoint, "put", **load).rate)
     time.sleep(UPLOAD_S)  # polling would add processor time: a scrape costs as much as a hundred puts
-    eventually(lambda: not scrape(server.endpoint).value(AGE))
-    return rate, (cpu_seconds(server.pid) - before) / load["count"] * 1e6
+    eventually(lambda: not scrape(archived.endpoint).value(AGE))
+    used = [cpu_seconds(server.pid) - start for server, start in zip(servers, before, strict=True)]
+    shares = [with_backup / rate for rate, with_backup in zip(*rates, strict=True)]
+    return {
+        "callers": load["callers"],
+        "rate": round(statistics.median(rates[0])),
+        "rate_share": round(statistics.median(shares), 3),
+        "rate_share_quartiles": [round(share, 3) for share in statistics.quantiles(shares)[::2]],
+        "cpu_us": round(used[0] / rounds / load["count"] * 1e6, 1),
+        "cpu_us_with_backup": round(used[1] / rounds / load["count"] * 1e6, 1),
+    }
 
 
 def measure_base(kind: Kind, directory: Path, flags: list[str], keys: int) -> dict[str, float]:
@@ -102,7 +106,7 @@ def main() -> int:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--candidate", default="etcdpy", help="etcdpy, or the path of a server")
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--rounds", type=int, default=24)
     parser.add_argument("--scale", type=float, default=1.0, help="factor for the numbers of puts and keys")
     parser.add_argument("--encrypt", action="store_true", help="use --backup-recipient")
     parser.add_argument("--only", choices=("puts", "bases"))

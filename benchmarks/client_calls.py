@@ -97,7 +97,7 @@ def main() -> None:
     parser.add_argument("--server", choices=("etcdpy", "etcd"), default="etcdpy")
     parser.add_argument("--save", help="write benchmarks/results/SAVE.json")
     options = parser.parse_args()
-    kind = candidate_kind() if options.server == "etcdpy" else reference_kind()
+    kind = candidate_kind("etcdpy") if options.server == "etcdpy" else reference_kind()
     with tempfile.TemporaryDirectory() as directory, Server(kind, Path(directory)) as server:
         results = asyncio.run(measure_all(server, options))
     report({"machine": machine(), "server": options.server, **results}, options.save)
