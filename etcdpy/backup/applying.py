@@ -37,8 +37,9 @@ if TYPE_CHECKING:
 __all__ = ["NO_LIMIT", "apply_entries", "finish_compactions", "offline_state"]
 
 NO_LIMIT: Final = sys.maxsize
-# Changes are flushed after so many operations, or after entries of this size. That bounds the memory.
-BATCH_OPERATIONS_MAX: Final = 100_000
+# Changes are flushed after so many operations, or after entries of this size. That bounds the memory:
+# in a large store nearly each random write changes another page, which LMDB keeps until the flush ends.
+BATCH_OPERATIONS_MAX: Final = 24_000
 BATCH_BYTES_MAX: Final = 16 << 20
 
 
