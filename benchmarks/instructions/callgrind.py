@@ -14,15 +14,19 @@ from benchmarks.tools import ToolMissing
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-IDLE_LOOKS, LOOK_S = 50, 0.002
+IDLE_LOOKS, LOOK_S = 5, 0.02
 # Runs in place of the `etcdpy` command. Valgrind cannot map a terabyte. And it makes each write of the log so
 # slow that the member would treat the disk as slow, so the clock that measures such durations stands still.
+# The timer of the calls' deadlines does not run either, or its share would grow on a busy machine.
 MEMBER_PROGRAM = """
-import sys, time, lmdb
+import sys, time, types, lmdb
 time.perf_counter = float
 def with_small_map(opener):
     return lambda *arguments, **options: opener(*arguments, **{**options, "map_size": 1 << 30})
 lmdb.open, lmdb.Environment = with_small_map(lmdb.open), with_small_map(lmdb.Environment)
+from etcdpy.rpc.port import listeners
+wheel = listeners.TimerWheel(types.SimpleNamespace(time=time.monotonic, call_later=lambda *_: "timer"))
+listeners.TimerWheel = lambda loop: wheel
 from etcdpy.cli import main
 sys.exit(main())
 """
@@ -64,7 +68,7 @@ def wait_until_idle(pid: int, looks: int = 1) -> None:
     """Wait until the member has finished what follows the responses, such as a flush."""
     idle_looks = 0
     while idle_looks < looks:
-        time.sleep(LOOK_S)
+        time.sleep(LOOK_S if idle_looks else LOOK_S / 20)
         threads = Path(f"/proc/{pid}/task").glob("*/stat")
         states = {thread.read_text().rpartition(")")[2].split()[0] for thread in threads}
         idle_looks = idle_looks + 1 if states == {"S"} else 0
