@@ -3,7 +3,7 @@
 `grpc.aio` starts a task for each call, which takes two more turns of the event loop. This module calls the
 layer below it. That layer is private, so the public way is used with other releases of grpcio than the known
 ones, and if the layer does not have the expected names and arguments. It is also used while a direct call is
-in progress: with many callers it was measured to be a third faster.
+in progress: with many callers it is the faster one.
 """
 
 from __future__ import annotations
