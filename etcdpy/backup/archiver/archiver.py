@@ -121,7 +121,7 @@ class Archiver:
         self._maybe_end_finishing()
 
     def close(self) -> None:
-        """Give up a base that is being made."""
+        """Cancel the base that is being written, if there is one."""
         self._bases.close()
 
     def _give_up(self, error: Exception) -> None:
@@ -159,7 +159,7 @@ class Archiver:
     # When to act.
 
     def _due_at(self) -> float:
-        """Return when the member has to look at the archive."""
+        """Return the time at which this member next reads the end of the archive."""
         backlog, limits, survey = self.backlog, self._environment.limits, self.survey
         if survey is None or backlog.added_bytes - self._looked_bytes >= limits.segment_bytes:
             return -math.inf

@@ -1,4 +1,4 @@
-"""Runs the archiver of a real member: its settings, threads, the room on its volumes, and its stop."""
+"""Connects the archiver to a real member: its settings, threads, free disk space and shutdown."""
 
 from __future__ import annotations
 
