@@ -2,11 +2,13 @@
 
 import os
 import pty
+import queue
 import random
 import shlex
 import signal
 import subprocess
 import sys
+import threading
 from contextlib import ExitStack
 
 import pytest
@@ -44,6 +46,7 @@ FIRST_GROUP = (
     "test_keys_with_a_lease_then_or_now_are_skipped",
     "test_keys_that_change_meanwhile_are_left_alone",
     "test_an_interrupted_run_continues_with_its_command",
+    "test_a_command_that_ends_before_its_watch_begins_prints_no_traceback",
 )
 
 
@@ -313,6 +316,26 @@ def test_a_broken_watch_continues(scene, monkeypatch):
     scene.put({f"a{number}": "bad" for number in range(OPERATIONS)})
     assert scene.json(then, "--yes")["keys"]["modified"] == MODIFIED["modified"]
     assert (scene.keys, len(opened)) == (expected, 2)
+
+
+def test_a_command_that_ends_before_its_watch_begins_prints_no_traceback(scene, monkeypatch):
+    has_ended, threads, failures = threading.Event(), queue.SimpleQueue(), []
+    catch_up = plan_watch.PlanWatch.catch_up
+
+    def open_late(*both):
+        threads.put(threading.current_thread())
+        has_ended.wait()
+        return streams.BidirectionalStream(*both)
+
+    monkeypatch.setattr(plan_watch, "BidirectionalStream", open_late)
+    monkeypatch.setattr(
+        plan_watch.PlanWatch, "catch_up", lambda watch: (threads.put(threads.get()), catch_up(watch))
+    )
+    monkeypatch.setattr(threading, "excepthook", failures.append)
+    assert scene.json(scene.put(a="old"), "--yes")["transactions"] == 0
+    has_ended.set()
+    threads.get().join()
+    assert failures == []
 
 
 def test_compactions(scene, monkeypatch):
