@@ -3,8 +3,11 @@
 A member has one event loop, so a long step would stop heartbeats, renewals and health checks. Work that grows
 with the data is therefore done in steps, each of which visits about `rows_max` rows. In one iteration of the
 event loop, the scheduler runs the steps of one kind of work for `SLICE_S`. The kinds take turns. Everything
-else, such as raft messages and renewals, runs in each iteration, so it waits for one slice at most. If
-nothing else is to be done, the slices follow each other without a pause.
+else, such as raft messages and renewals, runs in each iteration.
+
+A request takes several iterations, for example to be read, forwarded and answered. So a full slice is followed
+by some *free iterations*, and the request waits for one slice instead of one in each. If nothing else is to
+be done, they take some microseconds.
 """
 
 from __future__ import annotations
@@ -17,6 +20,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 SLICE_S: Final = 0.003
+# The free iterations end after this number, or after this share of a slice's time, so that many requests
+# cannot take the time of the long work.
+FREE_ITERATIONS_MAX: Final = 6
+FREE_SHARE: Final = 1 / 3
 # Rows of the database, or items in memory, that one step visits. Tombstones count too. Writing so many keys
 # takes five to ten milliseconds, reading them one.
 ROWS_MAX: Final = 1024
@@ -72,6 +79,8 @@ class Scheduler:
         self._turns: deque[Work] = deque()
         self._is_scheduled = False
         self._spent_s = 0.0  # by `run` since the last slice
+        self._free_iterations = 0
+        self._free_until = 0.0
         self._longest_name = ""
         self._longest_s = 0.0
 
@@ -131,6 +140,10 @@ class Scheduler:
         if not self._turns:
             return
         work, began = self._turns[0], self._clock()
+        if self._free_iterations and began < self._free_until:
+            self._free_iterations -= 1
+            self._schedule()
+            return
         try:
             while work.steps:
                 work.steps.popleft()()
@@ -140,6 +153,8 @@ class Scheduler:
             took_s = self._clock() - began
             work.busy_s += took_s
             self.note(work.name, took_s)
+            self._free_iterations = FREE_ITERATIONS_MAX if took_s >= self._slice_s else 0
+            self._free_until = began + took_s + FREE_SHARE * self._slice_s
             self._turns.popleft()
             if work.steps:
                 self._turns.append(work)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from etcdpy.server.scheduler import SLICE_S, Scheduler
+from etcdpy.server.scheduler import FREE_ITERATIONS_MAX, SLICE_S, Scheduler
 
 
 class Loop:
@@ -27,14 +27,14 @@ class Loop:
         return run
 
     def iterations(self):
-        """Run the loop until it is idle. Return the steps of each iteration."""
+        """Run the loop until it is idle. Return the steps of each iteration that has any."""
         found = []
         while self.callbacks:
             before = len(self.done)
             self.callbacks.pop()()
             assert len(self.callbacks) <= 1
             found.append("".join(self.done[before:]))
-        return found
+        return [steps for steps in found if steps]
 
 
 def test_long_steps_of_calls_run_in_separate_iterations():
@@ -57,6 +57,25 @@ def test_kinds_share_the_time_and_one_alone_gets_all_of_it():
     assert [work.busy_s / SLICE_S for work in loop.scheduler.kinds] == pytest.approx([2.4, 8])
     assert loop.scheduler.take_longest() == ("long", pytest.approx(2 * SLICE_S))
     assert loop.scheduler.take_longest() == ("", 0.0)
+
+
+def test_a_request_of_several_iterations_waits_for_one_slice():
+    loop = Loop()
+    loop.scheduler.job("long", loop.step("L", times=9), int).wake()
+    for _ in range(1 + FREE_ITERATIONS_MAX):
+        loop.callbacks.pop()()
+    assert loop.done == ["L"]
+    loop.callbacks.pop()()
+    assert loop.done == ["L", "L"]
+
+
+def test_long_work_has_a_slice_in_each_iteration_of_a_busy_loop():
+    loop = Loop()
+    loop.scheduler.job("long", loop.step("L", times=9), int).wake()
+    for _ in range(3):
+        loop.callbacks.pop()()
+        loop.now += SLICE_S / 2
+    assert loop.done == ["L"] * 3
 
 
 def test_a_short_call_does_not_wait_for_a_job():
