@@ -63,9 +63,15 @@ def connector(kind):
         if kind == "sync":
             yield lambda *args, **kwargs: stack.enter_context(Client(*args, **kwargs))
             return
-        loop = stack.enter_context(contextlib.closing(asyncio.new_event_loop()))
-        thread = threading.Thread(target=loop.run_forever, daemon=True)
+        loop = asyncio.new_event_loop()
+        thread = threading.Thread(target=_run_and_close, args=(loop,), daemon=True)
         thread.start()
         stack.callback(thread.join)
         stack.callback(loop.call_soon_threadsafe, loop.stop)
         yield lambda *args, **kwargs: stack.enter_context(OnLoop(AsyncClient(*args, **kwargs), loop))
+
+
+def _run_and_close(loop):
+    """Run a loop until it is stopped. Then end what is left on it, such as the tasks of grpcio."""
+    with asyncio.Runner(loop_factory=lambda: loop):
+        loop.run_forever()

@@ -109,7 +109,7 @@ class Worker:
             item = await result_of(queue.get(1.0))
         except TimeoutError:
             return
-        condition, value = item.condition, item.value.decode()
+        condition, value, lease = item.condition, item.value.decode(), item._claim.lease
         try:
             await self.sleep(HOLD_S / 2)
             await self.write(condition, f"working/{value}", str(item.deliveries))
@@ -117,7 +117,8 @@ class Worker:
                 await result_of(item.done(op.put(f"result/{value}", str(item.deliveries))))
         finally:
             await result_of(item.release())
-        await self.write(condition, f"late/{value}", "")
+        if not lease.is_lost:  # otherwise the item stays ours until the cluster has expired the lease too
+            await self.write(condition, f"late/{value}", "")
 
 
 async def _never_woken(entry, claim, ahead):

@@ -21,6 +21,7 @@ from etcdpy.client import (
     ResourceExhausted,
     Settings,
     Unavailable,
+    async_transport,
     lock_queue,
     op,
     prefix,
@@ -51,7 +52,8 @@ def run(scenario):
 
 
 @pytest.fixture
-def client(shared_server):
+def client(shared_server, monkeypatch):
+    monkeypatch.setattr(async_transport, "SHIELDED_WAIT_S", TIMEOUT_S)
     with shared_server.client() as client:
         client.delete(prefix(""))
         yield client
@@ -176,6 +178,7 @@ def test_a_new_lease_with_the_same_id_does_not_continue_the_old_one(client):
     old = client.lease(TTL_S)
     lock = client.lock("name", lease=old)
     assert lock.acquire()
+    eventually(lambda: client._lease_stream._last_response_at)  # no renewal is on its way
     client.call(rpcs.LEASE_REVOKE, rpcs.LEASE_REVOKE.request(ID=old.id))
     with client.lease(TTL_S, id=old.id) as new:
         assert (lock.is_held, old.is_held, new.is_held) == (False, False, True)

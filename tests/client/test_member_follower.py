@@ -95,9 +95,9 @@ def test_both_clients_outlive_their_only_given_member(either_servers):
         with Client(settings=settings) as blocking, Client(given.endpoint) as plain:
             async with AsyncClient(settings=settings) as client:
                 assert not followers()  # a server may still fork
-                await client.put("k", "v")
+                eventually(lambda: plain.put("k", "v"))
+                await client.get("k")
                 blocking.get("k")
-                plain.get("k")
                 await wait_until(lambda: len(client.endpoints) == len(blocking.endpoints) == 3)
                 cluster.kill(given)
                 assert (await client.get("k")).value == blocking.get("k").value == b"v"

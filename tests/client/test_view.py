@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import json
 import queue
 import threading
@@ -157,8 +156,7 @@ def test_reader_that_is_far_behind_gets_the_differences(blocking, monkeypatch):
         write(blocking, view, op.delete("a/brief"), op.delete("a/gone"))
         assert described(changes.next(0)) == [("put", b"a/k", 9, 0), ("delete", b"a/gone", None, 0)]
         del changes
-        gc.collect(0)
-        assert not view._follower.readers
+        eventually(lambda: not view._follower.readers)
 
 
 def test_value_that_cannot_be_decoded_does_not_stop_the_others(client, caplog):

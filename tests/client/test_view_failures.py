@@ -23,7 +23,7 @@ from etcdpy.client import (
     view_session,
 )
 from etcdpy.client.sync_async import run_sync
-from etcdpy.client.watch_stream import ReceivedBatch
+from etcdpy.client.watch_stream import ReceivedBatch, Stage
 from etcdpy.testing.ports import free_ports
 from etcdpy.testing.servers import Servers
 from etcdpy.utl.main import main as etcdpyutl
@@ -89,6 +89,7 @@ def test_restore_is_reported_as_changes(either_servers, connect_both, tmp_path):
 
         def check_reconnection(twin, revision):
             relay, views = groups.pop()
+            eventually(lambda: not any(view.is_connected for view, _ in views))
             for view, _ in views:
                 with pytest.raises(TimeoutError, match="not connected"):
                     view.wait_for_revision(revision, 0)
@@ -174,9 +175,10 @@ def test_view_that_falls_behind_a_compaction_lists_again(either_server):
         pop_batch, stream.pop_batch = stream.pop_batch, lambda _: None
         for key in ("d/1", "d/2", "d/3", "d/4"):
             revision = client.put(key, "").header.revision
+            eventually(lambda: view._follower._session._watch.stage is Stage.PAUSED)
         client.compact(revision, physical=True)
         stream.pop_batch = pop_batch
-        view.wait_for_revision(revision)
+        eventually(lambda: view.revision == revision)
         assert (len(view), view._follower._session.stream is stream) == (4, False)
 
 
@@ -244,12 +246,14 @@ def test_view_and_registration_outlive_local_errors(shared_server, monkeypatch, 
 def test_frozen_member_is_left_and_a_lost_leader_is_reported(either_servers, connect_both):
     settings = Settings(keepalive_time=5, keepalive_timeout=1)
     with either_servers.cluster(3) as cluster:
-        leader, (frozen, other) = cluster.leader(), cluster.followers()
+        leader = cluster.leader()
+        frozen, other = (member for member in cluster.members if member is not leader)
         clients = connect_both([frozen.endpoint, leader.endpoint], settings=settings)
         views = [client.view("k") for client in clients]
         with Client(leader.endpoint, timeout=WAIT_S) as admin:
             cluster.pause(frozen)
-            wait_for(views, admin.put("k", "1").header.revision)
+            eventually(lambda: admin.within(2).put("k", "1"))
+            wait_for(views, admin.get("k").header.revision)
             cluster.pause(other)
             eventually(lambda: all(not view.is_connected and view.connection_error for view in views))
             assert [view["k"] for view in views] == [b"1", b"1"]

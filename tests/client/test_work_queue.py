@@ -107,6 +107,7 @@ def test_items_come_in_order_and_return_to_the_front(client, is_lease_given):
 def test_former_worker_can_neither_finish_nor_write(client, queue):
     queue.put("a")
     former = queue.get()
+    eventually(lambda: client._lease_stream._last_response_at)  # a later renewal would reveal the loss
     with ThreadPoolExecutor() as threads:
         waiting = threads.submit(queue.get, TIMEOUT_S)
         revoke_unnoticed(client, former._claim.lease.id)
