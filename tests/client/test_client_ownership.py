@@ -63,6 +63,9 @@ def client(shared_server, monkeypatch):
 
 
 def test_callbacks_that_raise_or_block_disturb_nothing(client, clock, caplog):
+    def logged_errors():  # asyncio logs about the tasks of earlier tests whenever they are collected
+        return {one.exc_info[0] for one in caplog.records if one.name == "etcdpy.client"}
+
     unblock, called = threading.Event(), threading.Event()
     lost = client.lease(60)
     for callback in (lambda: 1 / 0, sys.exit, unblock.wait, lambda: client.put("k", "v") and called.set()):
@@ -74,7 +77,7 @@ def test_callbacks_that_raise_or_block_disturb_nothing(client, clock, caplog):
         for _ in range(3):
             eventually(clock.advance_to_renewal(kept))
         assert (lost.is_held, kept.is_held) == (False, True)
-        eventually(lambda: {one.exc_info[0] for one in caplog.records} == {ZeroDivisionError, SystemExit})
+        eventually(lambda: logged_errors() == {ZeroDivisionError, SystemExit})
     finally:
         unblock.set()
 

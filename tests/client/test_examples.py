@@ -64,6 +64,7 @@ def start(shared_server, tmp_path):
 @pytest.fixture
 def shop(shared_server):
     with shared_server.client() as client:
+        client.delete(prefix(""))
         yield client.namespace("shop/")
 
 

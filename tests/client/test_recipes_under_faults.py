@@ -81,7 +81,7 @@ def run_recipes(servers, faults, seed=1, defect=(), served_within_s=WAIT_S_MAX):
         eventually(
             lambda: not any(kv.lease and b"/added/" not in kv.key for kv in stage.client.get(prefix("")))
         )
-        finish_items(stage.client)
+        eventually(lambda: finish_items(stage.client) or True)  # an election may interrupt it
         history = stage.history()
         for kind in (b"lock", b"election", b"semaphore"):
             check_holders(history, kind)
