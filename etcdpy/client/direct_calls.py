@@ -2,8 +2,10 @@
 
 `grpc.aio` starts a task for each call, which takes two more turns of the event loop. This module calls the
 layer below it. That layer is private, so the public way is used with other releases of grpcio than the known
-ones, and if the layer does not have the expected names and arguments. It is also used while a direct call is
-in progress: with many callers it is the faster one.
+ones, and if the layer does not have the expected names and arguments.
+
+While other calls are in progress, a call waits for one turn of the loop before it is sent. The calls of one
+turn thus reach grpcio together, which wakes its threads and writes to the socket once for many of them.
 """
 
 from __future__ import annotations
@@ -27,7 +29,10 @@ if TYPE_CHECKING:
 # Raise the second one when the tests of the client pass with a newer release.
 VERSION_MIN: Final = (1, 80)
 VERSION_MAX: Final = (1, 86)
-_PRIVATE_NAMES: Final = {"_AioCall": ("cancel", "is_ok", "status"), "AioRpcStatus": ("code", "details")}
+_PRIVATE_NAMES: Final = {
+    "_AioCall": ("cancel", "done", "is_ok", "status"),
+    "AioRpcStatus": ("code", "details"),
+}
 _CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
 
 
@@ -71,7 +76,7 @@ class DirectMethod:
         exchange: Any = None
         try:
             # In another event loop, the request would be sent and its response could not be received.
-            if not self._running and method._loop is asyncio.get_running_loop():
+            if method._loop is asyncio.get_running_loop():
                 call = method._channel.call(method._method, deadline, None, None, *self._handle)
                 exchange = call.unary_unary(encoded, metadata)
         except (AttributeError, TypeError):
@@ -80,13 +85,16 @@ class DirectMethod:
             return cast("Message", await method(request, timeout=timeout, metadata=metadata))
         self._running.add(call)
         try:
-            response = await exchange
+            if len(self._running) > 1:
+                await asyncio.sleep(0)
+            response: Any = None if call.done() else await exchange  # done: the client was closed meanwhile
         except BaseException:
             if call in self._running:  # not in a child process, which leaves its parent's calls alone
                 call.cancel("Locally cancelled by application!")
             raise
         finally:
             self._running.discard(call)
+            exchange.close()  # if it has not begun, Python would warn
         if not call.is_ok():
             status = await call.status()
             raise rpc_error(_CODES.get(status.code(), grpc.StatusCode.UNKNOWN), status.details())

@@ -36,8 +36,10 @@ class Puts:
 
     def __init__(self):
         self.is_waiting, self.was_cancelled = asyncio.Event(), asyncio.Event()
+        self.keys = []
 
     async def put(self, request, context):
+        self.keys.append(request.key)
         self.metadata, self.seconds_left = dict(context.invocation_metadata()), context.time_remaining()
         if request.key == b"refuse":
             await context.abort(
@@ -107,6 +109,52 @@ def test_call_that_is_given_up_ends_at_the_server(is_direct, how):
                     await task
                 assert caught.value.maybe_applied
             await asyncio.wait_for(puts.was_cancelled.wait(), 60)
+            assert not client._transport._direct_calls
+
+    asyncio.run(main())
+
+
+def test_each_of_many_callers_gets_its_own_outcome(is_direct):
+    async def main():
+        async with connected() as (client, puts):
+            late = asyncio.create_task(client.put("hang", ""))
+            await puts.is_waiting.wait()
+            calls = [client.put("k", "x" * size) for size in range(20)]
+            calls += [client.put("refuse", ""), client.within(0.02).put("hang", "")]
+            outcomes = asyncio.gather(*calls, return_exceptions=True)
+            await asyncio.sleep(0)
+            assert (len(client._transport._direct_calls) > 20) == is_direct
+            *results, refused, expired = await outcomes
+            assert [one.header.revision for one in results] == list(range(20))
+            assert isinstance(refused, NoSpace)
+            assert isinstance(expired, DeadlineExceeded)
+            late.cancel()
+            await asyncio.wait([late])
+            assert not client._transport._direct_calls
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("how", ["cancel", "close"])
+def test_call_that_is_given_up_while_it_waits_for_its_turn_is_not_sent(is_direct, how):
+    async def main():
+        async with connected() as (client, puts):
+            first = asyncio.create_task(client.put("hang", ""))
+            await puts.is_waiting.wait()
+            second = asyncio.create_task(client.put("given up", ""))
+            await asyncio.sleep(0)
+            if how == "cancel":
+                second.cancel()
+                with pytest.raises(asyncio.CancelledError):
+                    await second
+                await client.put("next", "")
+                first.cancel()
+            else:
+                await client.close()
+                with pytest.raises(Cancelled, match="Channel closed"):
+                    await second
+            await asyncio.gather(first, return_exceptions=True)
+            assert b"given up" not in puts.keys
             assert not client._transport._direct_calls
 
     asyncio.run(main())
