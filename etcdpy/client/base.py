@@ -121,7 +121,13 @@ class Calls:
     # Coroutines for the other methods of the client, synchronous or not.
 
     async def _run(self, operation: Operation[T]) -> T:
-        response = await self._send(operation.rpc, operation.request, repeatable=not operation.writes)
+        response = await self._caller.call(
+            operation.rpc,
+            operation.request,
+            timeout=self._timeout,
+            endpoint=self._endpoint,
+            repeatable=not operation.writes,
+        )
         return operation.parse(response)
 
     async def _send(

@@ -145,6 +145,8 @@ class Settings:
             ("grpc.use_local_subchannel_pool", 1),
             ("grpc.enable_http_proxy", 0),
             ("grpc.service_config_disable_resolution", 1),
+            # Statistics for grpcio's debugging service, which cost each call about 2 % of its time.
+            ("grpc.enable_channelz", 0),
             # This is also the time limit for opening a connection.
             ("grpc.min_reconnect_backoff_ms", _milliseconds(self.dial_timeout)),
             ("grpc.initial_reconnect_backoff_ms", 100),
