@@ -50,11 +50,13 @@ class AsyncStream(Generic[Request, Response]):
         self._examine = examine
         self._outgoing: asyncio.Queue[Request | None] = asyncio.Queue()
         self._is_cancelled = False
+        self._sender: asyncio.Task[Any] | None = None
         self._call = method(self._requests(), metadata=metadata, timeout=timeout)
         self._pid = os.getpid()
         forks.running_calls.add(self._call)
 
     async def _requests(self) -> AsyncIterator[Request]:
+        self._sender = asyncio.current_task()
         while (request := await self._outgoing.get()) is not None:
             yield request
 
@@ -86,6 +88,9 @@ class AsyncStream(Generic[Request, Response]):
         forks.cancel_call(self._call, self._pid)
         # If the call had already ended, grpcio's task still waits for the next request. None ends it.
         self._outgoing.put_nowait(None)
+        # If the call has failed to connect, the task waits forever to send its first request.
+        if self._sender is not None and self._pid == os.getpid():
+            self._sender.cancel()
 
 
 class AsyncCondition:

@@ -8,9 +8,10 @@ import sys
 import threading
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
+from unittest.mock import Mock
 
 from etcdpy.client import AsyncClient, Client
-from etcdpy.client.async_transport import AsyncCondition
+from etcdpy.client.async_transport import AsyncCondition, AsyncStream
 from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:
@@ -50,6 +51,28 @@ def test_closed_client_leaves_no_task(server: Etcd) -> None:
     asyncio.run(scenario())
     gc.collect()
     assert reported == []
+
+
+def test_stream_that_never_connects_leaves_no_task() -> None:
+    async def scenario() -> None:
+        async def send_forever(requests):
+            async for _ in requests:
+                is_waiting.set()
+                await asyncio.Event().wait()  # as grpcio does if the call fails before its headers are sent
+
+        def method(requests, **_options):
+            tasks.append(asyncio.create_task(send_forever(requests)))
+            return Mock()
+
+        is_waiting, tasks = asyncio.Event(), []
+        stream = AsyncStream(method, (), None, Mock())
+        stream.send("request")
+        await is_waiting.wait()
+        stream.cancel()
+        await asyncio.sleep(0)
+        assert tasks[0].done()
+
+    asyncio.run(scenario())
 
 
 def test_waits_that_time_out_leave_no_futures() -> None:
