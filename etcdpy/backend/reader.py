@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 # because that is faster per row.
 PIECE_ROWS_MIN: Final = 64
 PIECE_ROWS_MAX: Final = 4096
+# Limits the pieces of large values. The values that share a page are limited enough by their number.
+PIECE_BYTES_MAX: Final = 2 << 20
 # A scan of values reads its last piece twice, so its pieces are smaller.
 VALUES_MAX: Final = 128
 # Long keys are put together from their chunks, which takes about 5 ms for so many bytes.
@@ -83,7 +85,12 @@ class Reader:
     def pieces(
         self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
     ) -> Iterator[list[Row]]:
-        """Iterate over the rows of [start, end) in lists of growing size. `first_rows` is the first size."""
+        """Iterate over the rows of [start, end) in lists of growing size.
+
+        Args:
+            first_rows: the size of the first list. Without it, the lists are also limited in bytes.
+        """
+        is_sized = not first_rows and self.overflow_bytes(bucket) > PIECE_BYTES_MAX
         with self._txn.cursor(self._dbs[bucket]) as cursor:
             low = first_row(start)
             if not (cursor.set_range(low) if low else cursor.first()):
@@ -93,8 +100,8 @@ class Reader:
             size = min(first_rows, PIECE_ROWS_MAX) or PIECE_ROWS_MIN
             more = True
             while more:
-                rows: list[Row] = list(islice(iterator, size))
-                more = len(rows) == size
+                rows: list[Row] = _take_bytes(iterator, size) if is_sized else list(islice(iterator, size))
+                more = bool(rows) if is_sized else len(rows) == size
                 if high is not None and rows and rows[-1][0] >= high:
                     del rows[bisect_left(rows, high, key=_row_key) :]
                     more = False
@@ -138,16 +145,10 @@ class Reader:
 
         For buckets without long keys.
         """
-        rows: list[Any] = []  # compiled code would copy each Row
+        rows: list[Row] = []
         with self._txn.cursor(self._dbs[bucket]) as cursor:
             if cursor.set_range(start) if start else cursor.first():
-                found: Iterator[Any] = islice(cursor.iternext(), rows_max)
-                for row in found:
-                    rows.append(row)
-                    whole: Row = row
-                    bytes_max -= len(whole[1])
-                    if bytes_max <= 0:
-                        break
+                rows = _take_bytes(cursor.iternext(), rows_max, bytes_max)
         del rows[bisect_left(rows, end, key=_row_key) :]
         return rows
 
@@ -193,6 +194,19 @@ class Reader:
             stat = self._txn.stat(db)
             total += stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
         return total
+
+
+def _take_bytes(rows: Iterator[Any], rows_max: int, bytes_max: int = PIECE_BYTES_MAX) -> list[Row]:
+    """Return the next rows: `rows_max`, or those up to the one with which the values reach `bytes_max`."""
+    taken: list[Any] = []  # compiled code would copy each Row
+    found: Iterator[Any] = islice(rows, rows_max)
+    for row in found:
+        taken.append(row)
+        whole: Row = row
+        bytes_max -= len(whole[1])
+        if bytes_max <= 0:
+            break
+    return taken
 
 
 def _take(rows: Iterator[Row], rows_max: int) -> list[Row]:

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 from dataclasses import dataclass
-from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.backend import NAMES, BackendError, Bucket
+from etcdpy.backend import BackendError, Bucket
 from etcdpy.backup.catalog import time_text
 from etcdpy.backup.comparison import Accounts, account_changes
 from etcdpy.backup.errors import BackupError
 from etcdpy.backup.newest_accounts import newest_accounts
 from etcdpy.commandline.progress import Progress
-from etcdpy.mvcc.record_pages import record_pages
 from etcdpy.mvcc.records import main_of
 from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
 from etcdpy.server.extension import Extension
@@ -30,7 +28,6 @@ __all__ = ["Outcome", "bump_to", "contents_of", "describe_replay", "safe_revisio
 
 # Clients may have seen revisions that were never archived, as during an outage of the store.
 REVISION_MARGIN: Final = 1_000_000_000
-PAGE_ROWS_MAX: Final = 128
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,10 +60,6 @@ def contents_of(replay: Replay) -> Iterator[Contents]:
     with backend.view() as view:
         head, version = describe(view, Extension)
         buckets = database(view, head.conf_state, version)
-        # A view reads thousands of rows at once, however large their values are.
-        buckets[NAMES[Bucket.KEY]] = lambda: chain.from_iterable(
-            record_pages(backend, b"", b"\xff", PAGE_ROWS_MAX)
-        )
         yield Contents(buckets, view.entries(Bucket.KEY), backend.size_bytes)
 
 
