@@ -21,7 +21,16 @@ import lmdb
 
 from etcdpy.backend.batch import Batch
 from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
-from etcdpy.backend.committer import Committer, Done, Job, call_all, ignore, put_rows, write_batch
+from etcdpy.backend.committer import (
+    Committer,
+    Done,
+    Job,
+    call_all,
+    ignore,
+    put_rows,
+    write_batch,
+    write_in_parts,
+)
 from etcdpy.backend.defragment import Copy
 from etcdpy.backend.defragmenter import Defragmenter
 from etcdpy.backend.environment import MAP_BYTES, Database
@@ -343,6 +352,29 @@ class Backend(Layers):
         self._freeze()
         try:
             self._writer()(self._frozen)
+        except BackendError as failure:
+            self._finish_flush(failure)
+            raise
+        self._finish_flush(None)
+
+    def flush_in_parts(self, *, kept: Bucket | None = None) -> None:
+        """Like `flush_sync`, but not atomic, and with memory that does not depend on the size of the file.
+
+        Only for a temporary database, which nobody reads after a crash or after a BackendError from here.
+
+        Args:
+            kept: a bucket whose changes wait for a later flush.
+        """
+        assert self._committer is None, "only the committer thread may write"
+        if self.failure is not None:
+            raise self.failure
+        self._freeze()
+        if kept is not None:
+            self._open.exchange(self._frozen, kept)
+            self._use_batches()
+        self._reader.close()  # so that each part can reuse the pages that the earlier ones have freed
+        try:
+            write_in_parts(self.database, self._frozen)
         except BackendError as failure:
             self._finish_flush(failure)
             raise

@@ -161,6 +161,13 @@ class Batch:
                 overlay.shelve()
         self.shelve()
 
+    def exchange(self, other: "Batch", bucket: int) -> None:
+        """Exchange the changes of one bucket with those in another batch."""
+        self.overlays[bucket], other.overlays[bucket] = other.overlays[bucket], self.overlays[bucket]
+        for batch in (self, other):
+            batch.values[bucket] = batch.overlays[bucket].values
+            batch.shelved = sum([overlay.shelved for overlay in batch.overlays])
+
     def discard(self) -> None:
         """Free a large batch without holding the interpreter lock for long. Nothing may read it any more."""
         for overlay in self.overlays:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 import lmdb
 
 from etcdpy.backend.buckets import Bucket
-from etcdpy.backend.errors import BackendError, damaged
+from etcdpy.backend.errors import BackendError, damaged, translate
 from etcdpy.backend.long_keys import CHUNK, delete_long, put_long
 from etcdpy.backend.tally import Tally, record_bytes
 
@@ -32,6 +32,8 @@ SORT_RUN_KEYS: Final = 1000
 # Compiled code releases the interpreter lock only in calls of LMDB. So a large batch is sorted and written in
 # parts, each of which takes some milliseconds.
 PART_KEYS: Final = 16_384
+# The keys of one transaction of `write_in_parts`. If each changes another page, LMDB needs 4 MiB for them.
+TRANSACTION_KEYS: Final = 1024
 
 
 def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics") -> None:
@@ -60,6 +62,35 @@ def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics")
     ended = perf_counter()
     metrics.writes_s.observe(ended - written)
     metrics.commits_s.observe(ended - started)
+
+
+def write_in_parts(database: "Database", batch: "Batch") -> None:
+    """Write a batch in many small transactions. An error or a crash leaves a part of it.
+
+    LMDB keeps a copy of each changed page until its transaction ends, and in a large database nearly every
+    key of a batch is on another page. The keys are still written in order, so a page is copied about once.
+    """
+    for bucket in Bucket:
+        for values in batch.overlays[bucket].parts():
+            keys = sorted(values)
+            for start in range(0, len(keys), TRANSACTION_KEYS):
+                _write_part(database, bucket, values, keys[start : start + TRANSACTION_KEYS])
+
+
+def _write_part(
+    database: "Database", bucket: Bucket, values: dict[bytes, bytes | None], keys: list[bytes]
+) -> None:
+    tally = database.tally.copy()
+    try:
+        with database.env.begin(write=True) as txn:
+            if bucket is Bucket.KEY:
+                _write_records(txn, database, values, keys, tally)
+            else:
+                _write_keys(txn, bucket, database.buckets[bucket], database.tails, values, keys)
+            tally.store(txn, database.buckets)
+    except lmdb.Error as error:
+        raise translate(error, database.path) from error
+    database.tally = tally
 
 
 def _write_records(
