@@ -1,4 +1,7 @@
-"""Turns a base of an archive into a temporary database, in the way in which a follower gets a snapshot."""
+"""Turns a base, the archive's full copy of the store, into a temporary database.
+
+A base is a snapshot, so it is converted by the code with which a follower receives one from its leader.
+"""
 
 from __future__ import annotations
 
@@ -34,6 +37,8 @@ GC_THRESHOLD: Final = 100_000
 
 
 class Advancing(Protocol):
+    """The progress of one step."""
+
     def advance(self, amount: int) -> None: ...
 
 
@@ -78,7 +83,7 @@ def opened_base(
 def unpacked_base(
     archive: Archive, base: BaseManifest, directory: Path, progress: ShowProgress
 ) -> Iterator[IncomingFile]:
-    """Yield the snapshot of a base in a file without a name. Errors in its pages become DamagedError."""
+    """Yield the snapshot of a base in a temporary file. Raises DamagedError, also for later reads of it."""
     with IncomingFile(directory) as file:
         with progress("Reading the base", base.snapshot.content_bytes) as shown:
 
@@ -111,7 +116,7 @@ def temporary_backend(path: Path) -> Iterator[Backend]:
 
 @contextmanager
 def _rare_garbage_collection() -> Iterator[None]:
-    """With Python's default, collecting takes a tenth of a replay and frees nearly nothing."""
+    """Run the garbage collector less often. By default it takes a tenth of a replay, and frees little."""
     thresholds = gc.get_threshold()
     gc.set_threshold(GC_THRESHOLD)
     try:

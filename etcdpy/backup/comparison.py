@@ -1,4 +1,8 @@
-"""Says in words how two states differ: a replayed one from the next base, or an earlier one from the last."""
+"""Describes how two states of a cluster differ.
+
+`verify` compares the `Summary` of a replay with that of the next base. `restore` compares the `Accounts` of
+the restored moment with the newest ones, to warn of old users and passwords.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +69,7 @@ def _listed(names: list[bytes]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """The parts of a state that all members have alike, by their names in messages."""
+    """The parts of a state that are equal on all members. Their names appear in the report of `verify`."""
 
     parts: Mapping[str, object]
 

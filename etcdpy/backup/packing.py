@@ -1,4 +1,4 @@
-"""Packs content for a store: one zstd frame, in an age file if there are recipients. Memory stays bounded."""
+"""Compresses the files of an archive with zstd, and encrypts them with age if there are recipients."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""The temporary directory of a replay, which holds all data of the cluster without encryption.
+"""Creates and removes the temporary directory in which a replay builds its database.
 
-Only its owner can read it. It is removed at the end, also after an error or a signal. What `kill -9` or a
-power loss leaves is removed by the next replay in the same place: a directory in use is locked.
+The database has all data of the cluster without encryption, so only the owner can read the directory. It is
+removed at the end, also after an error or a signal. `kill -9` or a power loss leaves it behind. Therefore a
+replay holds a lock on its own directory, and first removes the unlocked ones of earlier replays beside it.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 __all__ = ["PREFIX", "SUFFIX", "workspace"]
 
 PREFIX: Final = "etcdpy-replay-"
-# People give their own directories names with the prefix, and those must not be removed.
+# Only directories with both parts are removed. A user may have chosen a name with the prefix alone.
 SUFFIX: Final = ".workspace.tmp"
 # `/tmp` is often small or in memory, and `/var/tmp` is missing in some containers.
 USUAL_PLACES: Final = (Path("/var/tmp"), Path("/tmp"))
@@ -31,7 +32,10 @@ USUAL_PLACES: Final = (Path("/var/tmp"), Path("/tmp"))
 
 @contextmanager
 def workspace(parent: Path | None = None) -> Iterator[Path]:
-    """Yield a new directory in `parent`. By default that is `TMPDIR`, or the usual place with the most room.
+    """Yield a new directory in `parent`, and remove it afterwards.
+
+    Args:
+        parent: by default `TMPDIR`, or else the one of `/var/tmp` and `/tmp` that has more free space.
 
     Raises:
         OSError: it cannot be created.
@@ -61,12 +65,15 @@ def _room(directory: Path) -> int:
 
 
 def _create_locked(parent: Path) -> tuple[Path, int]:
-    """Create and lock a directory. Another replay may take it for abandoned between the two steps."""
+    """Create a directory. Return it with the file descriptor that holds its lock.
+
+    Another replay may remove the directory before it is locked. Then this starts again.
+    """
     while True:
         directory = Path(tempfile.mkdtemp(prefix=PREFIX, suffix=SUFFIX, dir=parent))
         with suppress(FileNotFoundError):
             descriptor = os.open(directory, os.O_RDONLY)
-            with suppress(OSError):  # without locks, as on NFS, nobody removes it either
+            with suppress(OSError):  # NFS may have no locks; `_remove_abandoned` then skips it, too
                 fcntl.flock(descriptor, fcntl.LOCK_EX)
             if directory.exists():
                 return directory, descriptor
@@ -74,6 +81,7 @@ def _create_locked(parent: Path) -> tuple[Path, int]:
 
 
 def _remove_abandoned(parent: Path) -> None:
+    """Remove this user's directories of replays that no longer run."""
     for directory in parent.glob(f"{PREFIX}*{SUFFIX}"):
         with suppress(OSError):
             descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
