@@ -23,6 +23,7 @@ from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING
 
+from etcdpy.backup.applying import Replayer
 from etcdpy.backup.archive import Archive, BaseState
 from etcdpy.backup.bases import no_progress, opened_base
 from etcdpy.backup.catalog import Catalog
@@ -92,8 +93,10 @@ def measure_replay(archive: Archive, directory: Path, count: int) -> dict[str, f
     timeline = Catalog(archive).choose_timeline()
     with opened_base(archive, timeline.bases[0], directory, no_progress) as state:
         began, cpu_began = time.perf_counter(), time.process_time()
+        replayer = Replayer(state)
         for header, entries in timeline.entries(1, count + 1):
-            apply_segment(state, header, entries)
+            apply_segment(replayer, header, entries)
+        replayer.finish()
         seconds, cpu_seconds = time.perf_counter() - began, time.process_time() - cpu_began
     return {"entries_per_s": round(count / seconds), "entries_per_cpu_s": round(count / cpu_seconds)}
 

@@ -14,9 +14,11 @@ from typing import TYPE_CHECKING, Final
 from google.protobuf.message import DecodeError
 
 from etcdpy.auth.tokens import NoTokens
+from etcdpy.backend import Bucket
 from etcdpy.cluster.member import MalformedMember
 from etcdpy.cluster.membership import MembershipError
 from etcdpy.config.settings import Config
+from etcdpy.mvcc.bulk_compaction import remove_replaced_records
 from etcdpy.raft import codec as raft_codec
 from etcdpy.server.apply.requests import decode_entry
 from etcdpy.server.errors import UnreadableEntry
@@ -34,13 +36,22 @@ if TYPE_CHECKING:
     from etcdpy.server.extension import Extension
     from etcdpy.server.state import State
 
-__all__ = ["NO_LIMIT", "apply_entries", "finish_compactions", "offline_state"]
+__all__ = ["NO_LIMIT", "Replayer", "apply_entries", "finish_compactions", "offline_state"]
 
 NO_LIMIT: Final = sys.maxsize
-# Changes are flushed after so many operations, or after entries of this size. That bounds the memory:
-# in a large store nearly each random write changes another page, which LMDB keeps until the flush ends.
-BATCH_OPERATIONS_MAX: Final = 24_000
+# Changes are flushed after so many operations, or after entries of this size. That bounds the memory.
+BATCH_OPERATIONS_MAX: Final = 16_000
 BATCH_BYTES_MAX: Final = 16 << 20
+# The changes of the index wait until they are so many, because then more of them share a page.
+INDEX_OPERATIONS_MAX: Final = 72_000
+# Compacted records are removed when the store has grown by this factor since the last removal, which bounds
+# the file. Or when the entries have visited so many rows, because ranges pass over deleted keys until then.
+POSTPONED_GROWTH_MAX: Final = 1.3
+POSTPONED_ROWS_MAX: Final = 400_000
+# The records that the search for tombstones reads at once. Each may have more than a megabyte.
+TOMBSTONE_SEARCH_ROWS: Final = 64
+# The limits are checked once in so many entries.
+CHECK_ENTRIES: Final = 64
 
 
 @dataclass(slots=True)
@@ -54,9 +65,9 @@ class _OfflinePlatform:
 
 
 def offline_state(backend: Backend, lease_ttl_min_s: int) -> State:
-    """Return the state on top of a backend that has no committer thread, for `apply_entries`."""
+    """Return the state on top of a backend that has no committer thread, for a `Replayer`."""
     # The members' limits are not in the archive. A quota does not change what an entry does.
-    # With an election timeout of one heartbeat, that is also the minimum TTL.
+    # The minimum TTL of leases is derived from these two intervals, and equals them if they are equal.
     interval_ms = 1000 * max(lease_ttl_min_s, 1)
     config = Config(
         quota_backend_bytes=-1,
@@ -64,88 +75,130 @@ def offline_state(backend: Backend, lease_ttl_min_s: int) -> State:
         heartbeat_interval_ms=interval_ms,
         election_timeout_ms=interval_ms,
     )
-    state = build_state(config, backend, _OfflinePlatform())
-    # Only members compare the hashes of compactions. For them, each removed record would be read first.
-    hashes = state.store.compactor.hashes
-    hashes.digests_max = NO_LIMIT
-    hashes.drop_digests(NO_LIMIT)
-    return state
+    return build_state(config, backend, _OfflinePlatform())
 
 
-def apply_entries(
-    state: State, entries: Iterable[Entry], *, index_max: int = NO_LIMIT, revision_max: int = NO_LIMIT
-) -> None:
-    """Apply the entries after `state.backend.consistent_index`, which follows them. Finish compactions, too.
+def apply_entries(state: State, entries: Iterable[Entry], *, index_max: int = NO_LIMIT) -> None:
+    """Apply one list of entries with a `Replayer`, and finish."""
+    replayer = Replayer(state)
+    replayer.apply(entries, index_max=index_max)
+    replayer.finish()
 
-    Args:
-        entries: consecutive entries. Those that the state contains already are skipped.
-        index_max: the last entry to apply.
-        revision_max: stop as soon as the store has this revision.
 
-    Raises:
-        UnreadableEntry: this release cannot decode an entry.
-        BackendError: the database cannot be written.
+class Replayer:
+    """Applies a log that arrives in parts. Call `apply` for each part, then `finish`.
+
+    A compaction takes effect at once, but its records are removed later, together with those of the next
+    ones. They lie all over the file, so one compaction of a large store would write a page for each record.
+
+    All methods raise BackendError or OSError if a file cannot be written. The state is useless after that.
     """
-    backend, store = state.backend, state.store
-    index, term = backend.consistent_index, backend.consistent_term
-    unflushed_bytes = 0
-    finish_compactions(state)
-    for entry in entries:
-        if entry.index <= index:
-            continue
-        if index >= index_max or store.revision >= revision_max:
-            break
-        assert entry.index == index + 1, f"applying {entry.index} after {index}"
-        if entry.type:  # NORMAL is 0
-            with suppress(MembershipError, MalformedMember):  # the members have refused it, too
-                state.membership.apply(raft_codec.decode_conf_change(entry.data))
-        elif entry.data:
-            _apply_request(state, entry)
-        index, term = entry.index, entry.term
-        if store.compactor.is_pending:
-            finish_compactions(state)
-        unflushed_bytes += len(entry.data)
-        if unflushed_bytes > BATCH_BYTES_MAX or (not index % 64 and _is_batch_full(backend)):
-            backend.flush_sync()
-            unflushed_bytes = 0
-    backend.set_consistent(index, term)
-    backend.flush_sync()
+
+    def __init__(self, state: State) -> None:
+        self.state = state
+        self._unflushed_bytes = 0
+        self._index_operations = 0  # that the last flush has kept
+        self._rows = 0  # that entries have visited since the last removal of compacted records
+        self._live_bytes = state.backend.live_bytes  # after that removal
+
+    def apply(
+        self, entries: Iterable[Entry], *, index_max: int = NO_LIMIT, revision_max: int = NO_LIMIT
+    ) -> None:
+        """Apply the entries after `state.backend.consistent_index`, and advance that.
+
+        Args:
+            entries: consecutive entries. Those that the state contains already are skipped.
+            index_max: the last entry to apply.
+            revision_max: stop as soon as the store has this revision.
+
+        Raises:
+            UnreadableEntry: this release cannot decode an entry.
+        """
+        backend, store = self.state.backend, self.state.store
+        index, term = backend.consistent_index, backend.consistent_term
+        for entry in entries:
+            if entry.index <= index:
+                continue
+            if index >= index_max or store.revision >= revision_max:
+                break
+            assert entry.index == index + 1, f"applying {entry.index} after {index}"
+            if entry.type:  # NORMAL is 0
+                with suppress(MembershipError, MalformedMember):  # the members have refused it, too
+                    self.state.membership.apply(raft_codec.decode_conf_change(entry.data))
+            elif entry.data:
+                self._apply_request(entry)
+            index, term = entry.index, entry.term
+            if not index % CHECK_ENTRIES or self._unflushed_bytes > BATCH_BYTES_MAX:
+                self._keep_limits()
+        backend.set_consistent(index, term)
+
+    def finish(self) -> None:
+        """Remove the compacted records, and write all changes to the database."""
+        self._flush()
+        finish_compactions(self.state)
+        self._flush()
+        self._rows, self._live_bytes = 0, self.state.backend.live_bytes
+
+    def _apply_request(self, entry: Entry) -> None:
+        data, applier = entry.data, self.state.applier
+        try:
+            decoded = decode_entry(data)
+        except DecodeError as error:
+            raise UnreadableEntry(entry.index, entry.term, error) from error
+        if decoded is None:
+            return
+        kind, request, info = decoded
+        if applier.apply(kind, request, info, entry.index, False, NO_LIMIT) is None:
+            self._finish_large_entry()
+        self._rows += 1 + applier.rows
+        self._unflushed_bytes += len(data)
+        if kind == "compaction":
+            self.state.store.compactor.restart()  # so that only one is waiting
+
+    def _finish_large_entry(self) -> None:
+        """Apply the staged writes of an entry, such as the deletion of all keys.
+
+        A member keeps them in memory, because a crash must not leave a part of an entry. The database of a
+        replay is not used after a crash, so they are flushed like all others.
+        """
+        applier, backend = self.state.applier, self.state.backend
+        assert applier.needs_flush, "without a limit of rows, an entry pauses only to stage its writes"
+        self._flush()
+        self._rows += applier.rows
+        while applier.resume(self.state.store.rows_max) is None:
+            self._rows += applier.rows
+            backend.switch_view()
+            if backend.open_operations > BATCH_OPERATIONS_MAX:
+                self._flush()
+            backend.switch_view()
+
+    def _keep_limits(self) -> None:
+        """Flush a full batch, and remove the compacted records if they have waited long enough."""
+        backend = self.state.backend
+        if backend.open_operations > self._index_operations + BATCH_OPERATIONS_MAX:
+            backend.flush_in_parts(kept=Bucket.INDEX)
+            self._index_operations = backend.open_operations
+        if self._index_operations > INDEX_OPERATIONS_MAX or self._unflushed_bytes > BATCH_BYTES_MAX:
+            self._flush()
+        has_grown = backend.live_bytes > POSTPONED_GROWTH_MAX * self._live_bytes
+        if self.state.store.compactor.is_pending and (has_grown or self._rows > POSTPONED_ROWS_MAX):
+            self.finish()
+
+    def _flush(self) -> None:
+        self.state.backend.flush_in_parts()
+        self._unflushed_bytes = self._index_operations = 0
 
 
 def finish_compactions(state: State) -> None:
     """Remove the records of compacted revisions."""
-    while state.store.compactor.step():
-        if _is_batch_full(state.backend):
-            state.backend.flush_sync()
+    backend, compactor = state.backend, state.store.compactor
 
+    def flush_if_full() -> None:
+        if backend.open_operations > BATCH_OPERATIONS_MAX:
+            backend.flush_in_parts()
 
-def _apply_request(state: State, entry: Entry) -> None:
-    try:
-        decoded = decode_entry(entry.data)
-    except DecodeError as error:
-        raise UnreadableEntry(entry.index, entry.term, error) from error
-    if decoded is None:
-        return
-    kind, request, info = decoded
-    if state.applier.apply(kind, request, info, entry.index, False, NO_LIMIT) is None:
-        _finish_large_entry(state)
-
-
-def _finish_large_entry(state: State) -> None:
-    """Apply the staged writes of an entry, such as the deletion of all keys.
-
-    A member keeps them in memory, because a crash must not leave a part of an entry. The database of a replay
-    is not used after a crash, so they are flushed like all others.
-    """
-    applier, backend = state.applier, state.backend
-    assert applier.needs_flush, "without a limit of rows, an entry pauses only to stage its writes"
-    backend.flush_sync()
-    while applier.resume(state.store.rows_max) is None:
-        backend.switch_view()
-        if _is_batch_full(backend):
-            backend.flush_sync()
-        backend.switch_view()
-
-
-def _is_batch_full(backend: Backend) -> bool:
-    return backend.open_operations > BATCH_OPERATIONS_MAX
+    if compactor.is_pending:
+        compactor.restart()
+        remove_replaced_records(backend, compactor.revision, flush_if_full)
+        while compactor.step(TOMBSTONE_SEARCH_ROWS):
+            flush_if_full()

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from etcdpy.backend import BackendError
-from etcdpy.backup.applying import NO_LIMIT, apply_entries
+from etcdpy.backup.applying import NO_LIMIT, Replayer
 from etcdpy.backup.bases import no_progress, opened_base
 from etcdpy.backup.errors import BackupError, DamagedError, NotRestorableError, WrongKeyError
 from etcdpy.backup.moments import choose_files
@@ -35,7 +35,7 @@ class Replay:
 
     Attributes:
         directory: has the database, and is removed with everything in it.
-        mark: the first one at the moment or after it, which tells its time.
+        mark: gives the time of the moment. Only some entries have a mark, so it may be of a later entry.
         time_warnings: why this may not be the state at the time that was asked for.
     """
 
@@ -92,17 +92,18 @@ def replayed(
 
 
 def apply_segment(
-    state: State, header: SegmentHeader, entries: list[Entry], revision_max: int = NO_LIMIT
+    replayer: Replayer, header: SegmentHeader, entries: list[Entry], revision_max: int = NO_LIMIT
 ) -> Mark:
-    """Apply entries of a segment. Return its first mark that is not before the last applied one.
+    """Apply entries of a segment. Return the mark of the last applied entry, or else the next mark.
 
     Raises:
         DamagedError: they cannot be applied, or do not give the revision that they gave on the member.
     """
+    state = replayer.state
     state.lessor.ttl_min_s = header.lease_ttl_min_s
     origin = f"It was written by etcdpy {header.release}"
     try:
-        apply_entries(state, entries, revision_max=revision_max)
+        replayer.apply(entries, revision_max=revision_max)
     except UnreadableEntry as error:
         raise DamagedError(header.name, f"has an entry that this release cannot read. {origin}") from error
     index, revision = state.backend.consistent_index, state.store.revision
@@ -132,9 +133,11 @@ def _attempt(
     revision_max = NO_LIMIT if moment.index or moment.revision is None else moment.revision
     with opened_base(timeline.archive, base, directory, progress) as state:
         with progress("Replaying the log", choice.last_index - base.index, in_bytes=False) as shown:
+            replayer = Replayer(state)
             for header, entries in timeline.entries(base.index, choice.last_index):
-                mark = apply_segment(state, header, entries, revision_max)
+                mark = apply_segment(replayer, header, entries, revision_max)
                 shown.advance(len(entries))
+            replayer.finish()
         if choice.revision and state.store.revision != choice.revision:
             raise NotRestorableError(
                 f"the entry with index {choice.last_index} has revision {state.store.revision}, "

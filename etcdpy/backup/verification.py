@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from etcdpy.backup import names
+from etcdpy.backup.applying import Replayer
 from etcdpy.backup.bases import opened_base
 from etcdpy.backup.comparison import Summary, differences
 from etcdpy.backup.errors import DamagedError, MissingError, NewerFormatError, WrongKeyError
@@ -39,7 +40,7 @@ class Report:
 
 
 def verify_timeline(timeline: TimelineCatalog, directory: Path, progress: ShowProgress) -> Report:
-    """Check a timeline with temporary files in `directory`. Afterwards its spans leave out damaged files."""
+    """Check a timeline, with temporary files in `directory`. Damaged files are excluded from `timeline`."""
     return _Verification(timeline, directory, progress).run()
 
 
@@ -75,7 +76,10 @@ class _Verification:
     def _check_base(
         self, base: BaseManifest, following: BaseManifest | None, expected: Summary | None
     ) -> Summary | None:
-        """Compare a base with the replay up to it. Return the replay up to the next, or None."""
+        """Compare a base with `expected`, the result of the replay up to it, and replay the log after it.
+
+        Return what the following base has to contain, or None if the replay does not get there.
+        """
         try:
             try:
                 with opened_base(self._archive, base, self._directory, self._progress) as state:
@@ -97,11 +101,13 @@ class _Verification:
         last_index = first_index if end is None else end.index
         try:
             with self._progress("Replaying the log", last_index - first_index, in_bytes=False) as shown:
+                replayer = Replayer(state)
                 for header, entries in timeline.entries(first_index, last_index):
-                    apply_segment(state, header, entries)
+                    apply_segment(replayer, header, entries)
                     self._unread.discard(header.first_index)
                     self._report.entries += len(entries)
                     shown.advance(len(entries))
+                replayer.finish()
         except MissingError:
             if timeline.gap_reason(state.backend.consistent_index) is None:
                 raise

@@ -266,6 +266,12 @@ class Compactor:
         self.is_pending = True
         self._backend.put(Bucket.META, SCHEDULED, encode_revision(revision))
 
+    def restart(self) -> None:
+        """Replace the unfinished compactions by one, as if the store was opened again. It has no hash."""
+        if self.is_pending:
+            self._waiting = []
+            self._add(self.revision, self.finished_revision, is_resumed=True)
+
     def hold(self, revision: int) -> ReadHold:
         """Keep all records that reads at `revision` or later need."""
         return ReadHold(self._holds, revision)

@@ -1,5 +1,6 @@
 """A replay gives what the server had, also from the log of etcd."""
 
+import random
 import stat
 import tracemalloc
 from types import SimpleNamespace
@@ -8,17 +9,20 @@ import pytest
 
 from etcdpy.backend import Backend, Bucket
 from etcdpy.backup import applying
-from etcdpy.backup.applying import apply_entries, offline_state
+from etcdpy.backup.applying import Replayer, apply_entries, offline_state
 from etcdpy.backup.archive import Archive
+from etcdpy.backup.bases import temporary_backend
 from etcdpy.backup.catalog import Catalog
 from etcdpy.backup.errors import BackupError, SettingError
 from etcdpy.backup.moments import Moment, parse_time
 from etcdpy.backup.replay import replayed
 from etcdpy.backup.store import open_store
 from etcdpy.backup.workspace import PREFIX, SUFFIX, workspace
+from etcdpy.mvcc.hash import run_job
+from etcdpy.mvcc.records import encode_main
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import Entry, EntryType
-from etcdpy.server.apply.requests import encode_request
+from etcdpy.server.apply.requests import decode_entry, encode_request
 from etcdpy.utl.backup.outcome import contents_of
 from etcdpy.v2.extension import store_of
 from tests.backup.recording import Content, record
@@ -78,6 +82,7 @@ def test_no_lease_expires_during_a_replay(state):
 
 def test_unflushed_changes_are_bounded(state, monkeypatch):
     monkeypatch.setattr(applying, "BATCH_OPERATIONS_MAX", 100)
+    monkeypatch.setattr(applying, "INDEX_OPERATIONS_MAX", 50)
     monkeypatch.setattr(applying, "BATCH_BYTES_MAX", 100_000)
     puts = [pb.PutRequest(key=b"%d" % n, value=bytes(30_000 * (n < 20))) for n in range(1000)]
     pending = []
@@ -120,6 +125,78 @@ def test_a_large_entry_is_flushed_in_parts(state, monkeypatch, large):
     )
 
 
+def random_log(choice, count):
+    """Return puts, deletes and compactions of few keys. Some compactions are refused."""
+    requests, revision = [], 1
+    for _ in range(count):
+        key, kind = b"%02d" % choice.randrange(12), choice.randrange(10)
+        if kind < 5:
+            requests.append(("put", pb.PutRequest(key=key, value=choice.randbytes(3))))
+            revision += 1
+        elif kind < 8:
+            end = choice.choice((b"", key + b"0", b"%02d" % (int(key) + 3)))
+            requests.append(("put", pb.PutRequest(key=key)))
+            requests.append(("delete_range", pb.DeleteRangeRequest(key=key, range_end=end)))
+            revision += 2
+        else:
+            requests.append(("compaction", pb.CompactionRequest(revision=revision - choice.randrange(4))))
+    return entries_of(*requests)
+
+
+def stored(state):
+    backend, store = state.backend, state.store
+    indexed = [key for key, _ in backend.items(Bucket.INDEX)]
+    # Later links differ, as between members: a put is linked to a compacted tombstone that is still stored.
+    assert not list(backend.items(Bucket.LINKS, b"", encode_main(store.compact_revision + 1)))
+    return list(backend.items(Bucket.KEY)), indexed, store.hash()
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_postponed_compactions_leave_what_those_of_a_member_leave(state, tmp_path, monkeypatch, seed):
+    monkeypatch.setattr(applying, "BATCH_OPERATIONS_MAX", 5)
+    monkeypatch.setattr(applying, "CHECK_ENTRIES", 1 + seed)
+    choice = random.Random(seed)
+    entries, replayer = random_log(choice, 200), Replayer(state)
+    with temporary_backend(tmp_path / "member") as backend:
+        member = offline_state(backend, 5)
+        for entry in entries:
+            member.applier.apply(*decode_entry(entry.data), entry.index, False, applying.NO_LIMIT)
+            while member.store.compactor.step():
+                pass
+            replayer.apply([entry])
+            assert run_job(state.store.hash_kv_job(0)) == run_job(member.store.hash_kv_job(0))
+            if choice.random() < 0.04 or entry is entries[-1]:
+                replayer.finish()
+                assert stored(state) == stored(member)
+
+
+def removals_during(state, requests):
+    """Apply each request and a compaction to a store of 2 MB. Return the revisions at which records went."""
+    log = [("put", pb.PutRequest(key=b"large", value=bytes(2_000_000)))]
+    for number, some in enumerate(requests, 1):
+        log += [*some, ("compaction", pb.CompactionRequest(revision=2 + number * len(some)))]
+    first, *entries = entries_of(*log)
+    apply_entries(state, [first])
+    replayer, revisions = Replayer(state), set()
+    for entry in entries:
+        replayer.apply([entry])
+        revisions.add(state.store.compactor.finished_revision)
+    return revisions - {-1}
+
+
+def test_compacted_records_wait_until_the_store_has_grown(state, monkeypatch):
+    monkeypatch.setattr(applying, "BATCH_BYTES_MAX", 100_000)
+    put = ("put", pb.PutRequest(key=b"key", value=bytes(5000)))
+    assert 2 <= len(removals_during(state, [[put]] * 400)) <= 4
+    assert state.backend.live_bytes < 3_000_000
+
+
+def test_deleted_keys_do_not_wait_while_ranges_pass_over_them(state, monkeypatch):
+    monkeypatch.setattr(applying, "POSTPONED_ROWS_MAX", 2000)
+    delete = ("delete_range", pb.DeleteRangeRequest(key=b"queue/", range_end=b"queue0"))
+    assert removals_during(state, [[("put", pb.PutRequest(key=b"queue/%d" % n)), delete] for n in range(150)])
+
+
 def test_large_values_are_copied_in_small_pages(state):
     puts = [("put", pb.PutRequest(key=b"%d" % number, value=bytes(100_000))) for number in range(200)]
     apply_entries(state, entries_of(*puts))
@@ -138,6 +215,7 @@ def test_a_revision_is_the_state_right_after_its_write(recording, tmp_path):
     for name in ("start", "compacted", "last put"):  # a base has the revision of the first two
         with replayed(timeline, Moment(points[name].mark.revision), parent=tmp_path) as replay:
             assert Content.of_state(replay.state) == points[name].content
+            assert not replay.store.compactor.is_pending
             assert replay.index < points[name].mark.index or name == "start"
     with replayed(timeline, Moment(points["keys"].mark.revision - 1), parent=tmp_path) as replay:
         assert [kv.version for kv in Content.of_state(replay.state).keys] == [1, 1]
