@@ -45,9 +45,10 @@ BATCH_BYTES_MAX: Final = 16 << 20
 # The changes of the index wait until they are so many, because then more of them share a page.
 INDEX_OPERATIONS_MAX: Final = 72_000
 # Compacted records are removed when the store has grown by this factor since the last removal, which bounds
-# the file. Or when the entries have visited so many rows, because ranges pass over deleted keys until then.
-POSTPONED_GROWTH_MAX: Final = 1.3
-POSTPONED_ROWS_MAX: Final = 400_000
+# the file. Or when long ranges have visited so many rows, because they pass over deleted keys until then.
+POSTPONED_GROWTH_MAX: Final = 1.4
+POSTPONED_ROWS_MAX: Final = 50_000
+LONG_RANGE_ROWS: Final = 16
 # The records that the search for tombstones reads at once. Each may have more than a megabyte.
 TOMBSTONE_SEARCH_ROWS: Final = 64
 # The limits are checked once in so many entries.
@@ -98,7 +99,7 @@ class Replayer:
         self.state = state
         self._unflushed_bytes = 0
         self._index_operations = 0  # that the last flush has kept
-        self._rows = 0  # that entries have visited since the last removal of compacted records
+        self._rows = 0  # that long ranges have visited since the last removal of compacted records
         self._live_bytes = state.backend.live_bytes  # after that removal
 
     def apply(
@@ -150,7 +151,8 @@ class Replayer:
         kind, request, info = decoded
         if applier.apply(kind, request, info, entry.index, False, NO_LIMIT) is None:
             self._finish_large_entry()
-        self._rows += 1 + applier.rows
+        if applier.rows >= LONG_RANGE_ROWS:
+            self._rows += applier.rows
         self._unflushed_bytes += len(data)
         if kind == "compaction":
             self.state.store.compactor.restart()  # so that only one is waiting
