@@ -8,12 +8,14 @@ import signal
 from etcdpy.client import rpcs
 from etcdpy.client.keys import prefix
 from etcdpy.ctl.client import CommandClient
+from etcdpy.ctl.connection_log import write_causes
 from etcdpy.ctl.main import main
 from etcdpy.ctl.rollback import plan_watch, writer
 from etcdpy.proto import rpc_pb2 as pb
 
 # A single etcd waits for an election timeout before it serves.
 QUICK = ("--unsafe-no-fsync", "--bcrypt-cost=4", "--election-timeout=100", "--heartbeat-interval=10")
+PATIENT = ("--dial-timeout=30s", "--command-timeout=30s")
 LISTS = ("create", "change", "delete", "created", "changed", "deleted", "leased", "modified", "too_large")
 
 
@@ -72,14 +74,14 @@ class Scene:
         """Run the program, and return its output."""
         self._capfd.readouterr()
         found = main(arguments)
+        write_causes()  # after a broken stream, a thread would write into the output of a later run
         output, self.errors = self._capfd.readouterr()
         assert found == code, output + self.errors
         return output
 
     def command(self, *flags):
         """Return the arguments that roll the prefix back."""
-        patient = ("--dial-timeout=30s", "--command-timeout=30s")
-        return (f"--endpoints={self.endpoint}", *patient, "rollback", self.root.decode(), "--prefix", *flags)
+        return (f"--endpoints={self.endpoint}", *PATIENT, "rollback", self.root.decode(), "--prefix", *flags)
 
     def text(self, revision, *flags, code=0):
         return self.run(*self.command(f"--to-rev={revision}", *flags), code=code)
@@ -89,7 +91,7 @@ class Scene:
 
     def repeat(self, report, *flags, code=0):
         """Run the command that a report names."""
-        return self.decode(self.run(*shlex.split(report["command"])[1:], "-wjson", *flags, code=code))
+        return self.decode(self.run(*PATIENT, *shlex.split(report["command"])[1:], "-wjson", *flags, code=code))
 
     def decode(self, output):
         """Parse a report. Its `keys` has the lists that are not empty."""

@@ -1,8 +1,8 @@
 """`etcdpyctl rollback` from the cluster's history, on etcdpy and on etcd with low limits."""
 
+import itertools
 import os
 import pty
-import queue
 import random
 import shlex
 import signal
@@ -18,6 +18,7 @@ from etcdpy.client.errors import Code, DeadlineExceeded, NoSpace
 from etcdpy.client.keys import prefix
 from etcdpy.client.settings import Settings
 from etcdpy.commandline.parser import parse
+from etcdpy.ctl import client as ctl_client
 from etcdpy.ctl import streams
 from etcdpy.ctl.main import ROOT
 from etcdpy.ctl.rollback import command, plan_watch, writer
@@ -25,7 +26,7 @@ from etcdpy.ctl.rollback.history import History, Selection
 from etcdpy.ctl.rollback.limits import Limits
 from etcdpy.ctl.rollback.request import Target, continuing_command
 from etcdpy.proto import rpc_pb2 as pb
-from tests.backup.rolling_back import QUICK, Scene
+from tests.backup.rolling_back import PATIENT, QUICK, Scene
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.programs import built_kind, clean_environment
 from tests.support.quorum import MixedCluster
@@ -38,6 +39,8 @@ LOW = (*QUICK, f"--max-txn-ops={OPERATIONS}", f"--max-request-bytes={REQUEST_BYT
 OLDER = [pytest.param(one, marks=[pytest.mark.slow, pytest.mark.external]) for one in ("3.5.1", "3.5", "3.6")]
 PROGRAM = (sys.executable, "-m", "etcdpy.ctl.main")
 TWELVE = {f"k{number:02}": "old" for number in range(12)}
+# The tests share a server. The name of `tmp_path` would be repeated for the cases of one test.
+PREFIXES = (f"/test{number}/" for number in itertools.count())
 
 
 # The command is the same for all servers. So the first group has only these cases, and etcd gets all.
@@ -46,7 +49,8 @@ FIRST_GROUP = (
     "test_keys_with_a_lease_then_or_now_are_skipped",
     "test_keys_that_change_meanwhile_are_left_alone",
     "test_an_interrupted_run_continues_with_its_command",
-    "test_a_command_that_ends_before_its_watch_begins_prints_no_traceback",
+    "test_a_command_that_ends_before_its_watch_begins_leaves_no_thread",
+    "test_the_end_of_the_watch_is_no_failed_connection",
 )
 
 
@@ -66,8 +70,8 @@ def served(request, tmp_path_factory):
 
 
 @pytest.fixture
-def scene(served, tmp_path, capfd, monkeypatch):
-    return Scene(*served, f"/{tmp_path.name}/", capfd, monkeypatch)
+def scene(served, capfd, monkeypatch):
+    return Scene(*served, next(PREFIXES), capfd, monkeypatch)
 
 
 @pytest.fixture
@@ -131,9 +135,8 @@ def test_preview_dry_run_and_result(scene):
 def test_one_key_without_its_longer_neighbours(scene):
     then = scene.put(a="1", ab="1")
     scene.put(a="2", ab="2")
-    scene.run(
-        f"--endpoints={scene.endpoint}", "rollback", f"{scene.root.decode()}a", f"--to-rev={then}", "-y"
-    )
+    key = f"{scene.root.decode()}a"
+    scene.run(f"--endpoints={scene.endpoint}", *PATIENT, "rollback", key, f"--to-rev={then}", "-y")
     assert scene.keys == {"a": "1", "ab": "2"}
 
 
@@ -318,23 +321,35 @@ def test_a_broken_watch_continues(scene, monkeypatch):
     assert (scene.keys, len(opened)) == (expected, 2)
 
 
-def test_a_command_that_ends_before_its_watch_begins_prints_no_traceback(scene, monkeypatch):
-    has_ended, threads, failures = threading.Event(), queue.SimpleQueue(), []
-    catch_up = plan_watch.PlanWatch.catch_up
+def test_a_command_that_ends_before_its_watch_begins_leaves_no_thread(scene, monkeypatch):
+    is_opening, is_ending, streams_opened = threading.Event(), threading.Event(), []
+    end_watch = plan_watch.PlanWatch.__exit__
 
     def open_late(*both):
-        threads.put(threading.current_thread())
-        has_ended.wait()
-        return streams.BidirectionalStream(*both)
+        is_opening.set()
+        is_ending.wait()
+        streams_opened.append(streams.BidirectionalStream(*both))
+        return streams_opened[-1]
+
+    def end_early(watch, *exception):
+        is_opening.wait()
+        is_ending.set()
+        end_watch(watch, *exception)
 
     monkeypatch.setattr(plan_watch, "BidirectionalStream", open_late)
-    monkeypatch.setattr(
-        plan_watch.PlanWatch, "catch_up", lambda watch: (threads.put(threads.get()), catch_up(watch))
-    )
-    monkeypatch.setattr(threading, "excepthook", failures.append)
+    monkeypatch.setattr(plan_watch.PlanWatch, "__exit__", end_early)
     assert scene.json(scene.put(a="old"), "--yes")["transactions"] == 0
-    has_ended.set()
-    threads.get().join()
+    assert "rollback-watch" not in [thread.name for thread in threading.enumerate()]
+    assert len(streams_opened) == 1
+
+
+def test_the_end_of_the_watch_is_no_failed_connection(scene, monkeypatch):
+    """Its cause would be looked for, and `cannot connect` be logged if the member is slow to answer."""
+    failures = []
+    monkeypatch.setattr(ctl_client, "note_failure", lambda _settings, endpoint: failures.append(endpoint))
+    then = scene.put(a="old")
+    scene.clear()
+    assert scene.json(then, "--yes")["transactions"] == 1
     assert failures == []
 
 

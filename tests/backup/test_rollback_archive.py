@@ -9,12 +9,13 @@ import pytest
 
 from etcdpy.backup.archive import Archive
 from etcdpy.backup.catalog import Catalog
+from etcdpy.backup.directory_store import TEMPORARY_MARK
 from etcdpy.backup.encryption import generate_identity
 from etcdpy.backup.store import open_store
 from etcdpy.client import Client, rpcs
 from etcdpy.ctl.rollback import archive
 from etcdpy.proto import rpc_pb2 as pb
-from tests.backup.rolling_back import QUICK, Scene
+from tests.backup.rolling_back import PATIENT, QUICK, Scene
 from tests.support.programs import reference_program
 from tests.support.server import Server
 from tests.support.waiting import eventually
@@ -36,6 +37,8 @@ def wait_until_archived(url, revision):
 def start(tmp_path, capfd, monkeypatch):
     """Starts a server, and returns its scene. The one before is stopped."""
     monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 120)
+    monkeypatch.setattr(archive, "UPLOAD_POLL_S", 0.05)
     with ExitStack() as stack:
 
         def start_server(server):
@@ -97,7 +100,8 @@ def test_compacted_revisions_and_times_come_from_an_encrypted_archive(
 
     # A copy stands for an archive that is no longer written.
     wait_until_archived(url, scene.revision)
-    stale = shutil.copytree(tmp_path / "archive", tmp_path / "stale").as_uri()
+    vanishing = shutil.ignore_patterns(f"*{TEMPORARY_MARK}*")
+    stale = shutil.copytree(tmp_path / "archive", tmp_path / "stale", ignore=vanishing).as_uri()
     scene.put(a="later")
     monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 0)
     now = f"--to-time={datetime.now(UTC).isoformat()}"
@@ -127,7 +131,7 @@ def test_the_archive_of_another_cluster_or_timeline_is_refused(start, candidate,
     scene = start(server)
     wait_until_archived(url, 1)
     shared = scene.put(a="shared")
-    scene.run(f"--endpoints={server.endpoint}", "snapshot", "save", str(snapshot))
+    scene.run(f"--endpoints={server.endpoint}", *PATIENT, "snapshot", "save", str(snapshot))
     scene.client.put("/other", "archived")
     end = scene.put(b="same")
     wait_until_archived(url, end)

@@ -64,6 +64,8 @@ class Attempt:
 class PlanWatch:
     """Watches in a thread during a `with` block, so that it keeps up while the user reads the preview.
 
+    The thread has ended after the block, so the client and the plan may then be closed.
+
     Attributes:
         lock: must be held to use the plan, `attempts` or `revision`.
         attempts: these receive each event too.
@@ -81,17 +83,21 @@ class PlanWatch:
         self._progress_revision = 0
         self._last_event_at = 0.0
         self._error: EtcdError | sqlite3.Error | None = None
-        self._is_closed = False
+        self._closed = threading.Event()
+        self._watcher = threading.Thread(target=self._run, name="rollback-watch", daemon=True)
 
     def __enter__(self) -> Self:
-        threading.Thread(target=self._run, name="rollback-watch", daemon=True).start()
+        self._watcher.start()
         return self
 
     def __exit__(self, *_exception: object) -> None:
+        # The cancelled stream would count as a failed connection, whose cause another thread looks for.
+        self._client.caller.on_failure = None
         with self.lock:
-            self._is_closed = True
+            self._closed.set()
             if self._stream is not None:
                 self._stream.close()
+        self._watcher.join()
 
     def wait_for(self, is_recorded: Callable[[], object]) -> None:
         """Wait for an event that is known to exist. Raises EtcdError, or the error that ended the watch."""
@@ -136,7 +142,7 @@ class PlanWatch:
 
     def _keep_watching(self) -> None:
         caller, refused_tokens = self._client.caller, 0
-        while not self._is_closed:
+        while not self._closed.is_set():
             token = ""
             try:
                 token = run_sync(caller.token(caller.deadline(self._client.command_timeout)))
@@ -148,7 +154,7 @@ class PlanWatch:
                     continue
                 if isinstance(error, WatchEnded) or not is_stream_interrupted(error):
                     raise
-            time.sleep(RETRY_SECONDS)
+            self._closed.wait(RETRY_SECONDS)
 
     def _watch(self) -> None:
         """Open one stream and record its events until it ends. Raises EtcdError."""
@@ -158,12 +164,13 @@ class PlanWatch:
         )
         stream = BidirectionalStream(self._client, rpcs.WATCH)
         try:
-            stream.send(pb.WatchRequest(create_request=request))
+            with self.lock:
+                if self._closed.is_set():
+                    return
+                stream.send(pb.WatchRequest(create_request=request))
+                self._stream = stream
             for response in stream.responses():
                 with self.lock:
-                    if self._is_closed:
-                        return
-                    self._stream = stream
                     self._record(response)
                     self.lock.notify_all()
         finally:
