@@ -201,6 +201,19 @@ def wait_until_archived(url, revision):
     eventually(is_archived, WAIT_SECONDS_MAX)
 
 
+def put_through_elections(cluster, key):
+    """Repeat a put until it succeeds, and return its revision. A busy machine causes elections."""
+    responses = []
+
+    def put():
+        with Client(cluster.leader().endpoint) as client:
+            responses.append(client.put(key))
+        return True
+
+    eventually(put, WAIT_SECONDS_MAX)
+    return responses[-1].header.revision
+
+
 def lose_members(cluster, writes):
     """Kill all members of a `MixedCluster` at once, and delete their data."""
     writes.lost_at = time.monotonic()
@@ -245,12 +258,12 @@ def restore_cluster(url, cluster, flags=()):
     return [backup_json(*shlex.split(command)[2:]) for command in commands.values()]
 
 
-def check_restored_cluster(url, writes, cluster, flags=()):
-    """Restore into a `MixedCluster` without data and start it. Only the last seconds may be missing."""
+def check_restored_cluster(url, writes, cluster, flags=(), loss_s=LOSS_SECONDS_MAX):
+    """Restore into a `MixedCluster` without data and start it. Only the last `loss_s` may be missing."""
     results = restore_cluster(url, cluster, flags)
     (revision,) = {result["revision"] for result in results}
     lost = [write for write in writes.acknowledged if write.revision > revision]
-    assert all(write.at > writes.lost_at - LOSS_SECONDS_MAX for write in lost), (lost[0], writes.lost_at)
+    assert all(write.at > writes.lost_at - loss_s for write in lost), (lost[0], writes.lost_at)
     with cluster:
         cluster.leader()
         for member in cluster.members:
@@ -261,7 +274,6 @@ def check_restored_cluster(url, writes, cluster, flags=()):
             assert kept <= {kv.key for kv in found.kvs}
             assert found.header.revision > max(write.revision for write in writes.acknowledged)
             assert found.header.cluster_id == int(results[0]["cluster_id"], 16) != writes.cluster_id
-        with Client(cluster.members[0].endpoint) as client:
-            written = client.put(b"after", b"the restore").header.revision
+        written = put_through_elections(cluster, b"after the restore")
         cluster.wait_for_revision(written)
         assert len(cluster.hashes(written)) == 1

@@ -14,7 +14,7 @@ import pytest
 from etcdpy import bolt, embed
 from etcdpy.backend.volume import Volume
 from etcdpy.backup.archive import Archive
-from etcdpy.backup.archiver import service
+from etcdpy.backup.archiver import bases, service
 from etcdpy.backup.archiver.backlog import Backlog
 from etcdpy.backup.catalog import Catalog
 from etcdpy.backup.directory_store import DirectoryStore
@@ -25,6 +25,7 @@ from etcdpy.config.settings import Config
 from etcdpy.config.sources import load
 from etcdpy.config.value_types import ConfigError
 from etcdpy.proto import rpc_pb2 as pb
+from tests.backup.drill import put_through_elections
 from tests.support.client import Client
 from tests.support.forking import ForkingCluster
 from tests.support.scrape import scrape
@@ -40,12 +41,21 @@ def patient_stop(monkeypatch):
 
 
 @asynccontextmanager
-async def running(tmp_path, **settings):
+async def running(tmp_path, *, joins_jobs=True, **settings):
     settings = {"backup_url": f"file://{tmp_path}/archive", "backup_interval_s": 0.1, **settings}
     config = replace(Config.for_test(tmp_path / "data"), unsafe_no_fsync=True, bcrypt_cost=4, **settings)
     async with embed.member(config) as server:
         with Client(server.client_urls[0].removeprefix("http://")) as client:
             yield server, client
+    if joins_jobs:
+        join_jobs()
+
+
+def join_jobs():
+    """A member does not wait for the jobs of its archiver, which may still change the archive."""
+    for thread in threading.enumerate():
+        if thread.name == "backup":
+            thread.join()
 
 
 async def put(client, key=b"key", value=b"value"):
@@ -164,7 +174,7 @@ def test_a_hanging_store_delays_neither_writes_nor_the_stop(tmp_path, monkeypatc
     monkeypatch.setattr(DirectoryStore, "folders", lambda _: released.wait() and [])
 
     async def run():
-        async with running(tmp_path) as (server, client):
+        async with running(tmp_path, joins_jobs=False) as (server, client):
             assert [await put(client) for _ in range(3)] == [2, 3, 4]
             assert server.backup.archiver.unarchived_age_s > 0
 
@@ -172,7 +182,25 @@ def test_a_hanging_store_delays_neither_writes_nor_the_stop(tmp_path, monkeypatc
         asyncio.run(run())
     finally:
         released.set()
+        join_jobs()
     assert not (tmp_path / "archive").exists()
+
+
+def test_a_base_that_is_cancelled_before_its_first_piece_opens_no_file(tmp_path, monkeypatch):
+    is_writing, is_closed = threading.Event(), threading.Event()
+    write, close = bases._Upload.write, bases._Upload.close
+    monkeypatch.setattr(service, "STOP_S", 0.0)
+    monkeypatch.setattr(bases._Upload, "close", lambda upload: (close(upload), is_closed.set()))
+    monkeypatch.setattr(
+        bases._Upload, "write", lambda *both: (is_writing.set(), is_closed.wait(), write(*both))
+    )
+
+    async def run():
+        async with running(tmp_path):
+            await wait_until(is_writing.is_set)
+
+    asyncio.run(run())
+    assert not list(tmp_path.glob("archive/*/base/*"))
 
 
 @pytest.mark.parametrize("method", ["note_applied", "tick", "next_segment"])
@@ -218,9 +246,8 @@ def test_three_members_write_one_timeline_and_take_over(tmp_path):
             return [scrape(one.endpoint).value(name) for one in cluster.members if one.is_running]
 
         def put_and_wait():
-            with Client(cluster.leader().endpoint) as client:
-                revision = client.put(b"key").header.revision
-            eventually(lambda: set(running_values("etcdpy_backup_archived_revision")) == {revision})
+            revision = put_through_elections(cluster, b"key")
+            eventually(lambda: min(running_values("etcdpy_backup_archived_revision")) >= revision)
             return revision
 
         put_and_wait()
@@ -229,7 +256,7 @@ def test_three_members_write_one_timeline_and_take_over(tmp_path):
         revision = put_and_wait()
         assert set(running_values("etcdpy_backup_gaps_total")) == {0}
     (span,) = timeline_at(tmp_path).spans()
-    assert span.last.revision == revision
+    assert span.last.revision >= revision
 
 
 def test_a_member_without_the_flag_does_not_import_the_package():

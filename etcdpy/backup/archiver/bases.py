@@ -43,7 +43,10 @@ class _Copy(io.BytesIO):
 
 
 class _Upload:
-    """Stores a database and its digest. The methods block; `close` waits for the one that is running."""
+    """Stores a database and its digest. The methods block.
+
+    Each runs in another thread, so `close` waits for a running one, and may overtake one that has not begun.
+    """
 
     def __init__(self, begin: Callable[[], BaseWriter], check_room: Callable[[int], None]) -> None:
         self._begin = begin
@@ -51,9 +54,11 @@ class _Upload:
         self._writer: BaseWriter | None = None
         self._digest = hashlib.sha256()
         self._lock = threading.Lock()
+        self._is_closed = False
 
     def write(self, piece: bytes) -> None:
         with self._lock:
+            self._check_open()
             self._check_room(len(piece))
             self._writer = self._writer or self._begin()
             self._digest.update(piece)
@@ -61,14 +66,20 @@ class _Upload:
 
     def finish(self, v2_data: bytes) -> BaseManifest:
         with self._lock:
+            self._check_open()
             assert self._writer is not None, "the database is empty"
             self._writer.write(self._digest.digest())
             return self._writer.finish(v2_data)
 
     def close(self) -> None:
         with self._lock:
+            self._is_closed = True
             if self._writer is not None:
                 self._writer.close()
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise BackupError("the base was cancelled")
 
 
 class Bases:
