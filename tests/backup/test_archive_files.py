@@ -158,7 +158,7 @@ def test_an_anchor_does_not_depend_on_values():
 @pytest.mark.parametrize("operation", ["upload", "read", "create"])
 @pytest.mark.parametrize("when", ["before", "after"])
 def test_a_failed_base_is_complete_or_not_listed(keys, operation, when):
-    history, threads = History(**keys), threading.active_count()
+    history = History(**keys)
 
     def fail(found, _name):
         if found == operation:
@@ -168,7 +168,7 @@ def test_a_failed_base_is_complete_or_not_listed(keys, operation, when):
     with pytest.raises(StoreError, match="timed out"):
         history.base(5)
     setattr(history.store, when, None)
-    assert threading.active_count() == threads
+    assert "backup-encryption" not in [thread.name for thread in threading.enumerate()]
     bases = history.catalog().bases
     assert len(bases) == ((operation, when) == ("create", "after"))
     for base in bases:

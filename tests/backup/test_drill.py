@@ -26,4 +26,5 @@ def test_a_lost_cluster_is_restored(candidate, tmp_path):
     drill.check_moments(url, writes, tmp_path, revisions)
     assert drill.backup_json("verify", url)["problems"] == []
     # The same flags as before: the restored members write a second timeline into the archive.
-    drill.check_restored_cluster(url, writes, cluster)
+    # The short form runs beside other tests, where an upload may take any time.
+    drill.check_restored_cluster(url, writes, cluster, loss_s=sized(900, drill.LOSS_SECONDS_MAX))

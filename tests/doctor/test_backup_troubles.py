@@ -70,6 +70,7 @@ def test_a_learner_that_archives_a_cluster_of_etcd(release, candidate, tmp_path,
 
         client.delete("key")
         client.compact(3)
+        wait_for(stage, [voter.endpoint], reaches(3))
         enable_auth(client)
         arguments = [voter.endpoint, f"--user=root:{PASSWORD}"]
         rollback = ("rollback", "key", "--to-rev=2", f"--from-backup={url}", "--yes")
