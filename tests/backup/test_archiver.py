@@ -10,7 +10,9 @@ from etcdpy.backup.errors import NotRestorableError, StoreError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from etcdpy.testing.simulation.machine import EPOCH_S, Process
+from etcdpy.wal.log import HELD_SEGMENTS_MAX
 from tests.backup.simulated import ArchivedCluster
+from tests.support.groups import sized
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 
@@ -154,6 +156,33 @@ def test_the_write_ahead_log_bridges_an_outage(restarts):
     assert_complete(cluster)
     at, revision = cluster.acknowledged[40]
     assert revision - 6 <= cluster.timeline().choose(time_ns=int((EPOCH_S + at) * 1e9)).revision <= revision
+
+
+def test_more_than_the_memory_is_applied_between_two_ticks():
+    """80 large writes, to scale. The cluster is so busy before them that batches share their marks."""
+    cluster = ArchivedCluster(1, max_request_bytes=1500)
+    cluster.backups.limits = Limits(segment_bytes=4000, memory_bytes_max=32_000)
+    cluster.start().settle()
+    cluster.write(0.15, pause_s=0.001)
+    cluster.write(0.008, value=bytes(1400), pause_s=0.0001)
+    cluster.settle()
+    assert_complete(cluster)
+
+
+@pytest.mark.sized
+def test_a_long_outage_that_nearly_fills_the_held_files_leaves_no_gap():
+    outage_s, cluster = sized(150, 24 * 3600), ArchivedCluster(1, snapshot_count=20)
+    cluster.backups.limits = LITTLE_MEMORY
+    cluster.start().settle()
+    (machine,) = cluster.machines
+    cluster.set_down(True)
+    until = cluster.clock.now + outage_s
+    while len(machine.disk.list_directory(machine.config.data_dir / "member/wal")) < HELD_SEGMENTS_MAX - 1:
+        cluster.write(outage_s / 3000, value=bytes(1000), pause_s=outage_s / 3000)
+    cluster.run_for(until - cluster.clock.now)
+    cluster.set_down(False)
+    cluster.settle()
+    assert_complete(cluster)
 
 
 @pytest.mark.parametrize("cause", ["outage", "flag was not set"])

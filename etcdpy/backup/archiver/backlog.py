@@ -41,6 +41,8 @@ NOTE_AGE_SHARE = 0.01
 # A segment ends at a mark. Without one in so many times its usual size, a base is made instead.
 UNMARKED_SEGMENTS_MAX = 8
 
+# The index, the revision and the time after the member has applied a batch.
+_Step = tuple[int, int, int]
 _DATA, _INDEX = attrgetter("data"), attrgetter("index")
 
 
@@ -84,8 +86,7 @@ class Backlog:
         self.is_catching_up = True
         self._batches: deque[_Batch] = deque()
         self._last_change: Sequence[Entry] = ()
-        # Index, revision and time of the last batch, if it has not been taken from raft's log yet.
-        self._deferred: tuple[int, int, int] | None = None
+        self._deferred: list[_Step] = []  # their entries have not been taken from raft's log yet
         self._marks_used_until, self._next_mark_ns = 0.0, 0
         self._unloaded_since: float | None = None  # the oldest change that is not in memory
         self._begin_at(member.state.backend.consistent_index)
@@ -103,21 +104,26 @@ class Backlog:
 
     def note_applied(self) -> None:
         """Note that entries were applied. This runs for each batch, so under load most calls do little."""
-        member, now_ns, earlier = self._member, self._unix_ns(), self._deferred
-        self._deferred = member.applied_index, member.state.store.revision, now_ns
-        if now_ns >= self._next_mark_ns:
-            if earlier is not None and now_ns - earlier[2] > PAUSE_NS:
-                self._add(*earlier)
+        member, now_ns = self._member, self._unix_ns()
+        is_due = now_ns >= self._next_mark_ns
+        if is_due and self._deferred and now_ns - self._deferred[-1][2] > PAUSE_NS:
+            self._add_deferred()
+        self._deferred.append((member.applied_index, member.state.store.revision, now_ns))
+        if is_due:
             self.add_applied()
 
     def add_applied(self) -> None:
         """Take all entries that were applied since the last call."""
-        member, deferred, self._deferred = self._member, self._deferred, None
-        if deferred is not None:
-            self._add(*deferred)
-        self._add(member.applied_index, member.state.store.revision, self._unix_ns())
+        self._add_deferred()
+        self._add(self._member.applied_index, self._member.state.store.revision, self._unix_ns())
 
-    def _add(self, high: int, revision: int, time_ns: int) -> None:
+    def _add_deferred(self) -> None:
+        steps, self._deferred = self._deferred, []
+        if steps:
+            self._add(*steps.pop(), earlier=steps)
+
+    def _add(self, high: int, revision: int, time_ns: int, earlier: Sequence[_Step] = ()) -> None:
+        """Take the entries up to `high` with one mark. If they exceed a segment, `earlier` get marks too."""
         member, low = self._member, self.last_index + 1
         if high < low:
             return
@@ -128,8 +134,12 @@ class Backlog:
                 self._begin_at(member.applied_index)
             return
         entries, now = member.node.entries(low, high), self._clock()
-        is_change = revision != self._revision or not all(map(has_no_effect, entries))
         size = sum(map(len, map(_DATA, entries))) + ENTRY_BYTES * len(entries)
+        if earlier and size > self._environment.limits.segment_bytes:
+            for step in (*earlier, (high, revision, time_ns)):
+                self._add(*step)
+            return
+        is_change = revision != self._revision or not all(map(has_no_effect, entries))
         batch = self._batches[-1] if self._batches else None
         if is_change or batch is None or batch.since is not None or batch.size_bytes > SHARED_BYTES_MAX:
             batch = _Batch(now if is_change else None, is_approximate=self.is_catching_up)
@@ -143,6 +153,8 @@ class Backlog:
         self.last_index, self._revision = high, revision
         self.size_bytes += size
         self.added_bytes += size
+        if self._needs_note_for_size:
+            self._note_mark()
         burst_end = now + MARKS_BURST * MARK_S
         self._marks_used_until = min(max(self._marks_used_until, now), burst_end) + MARK_S
         self._next_mark_ns = time_ns + int((self._marks_used_until - burst_end) * NS_PER_S)
@@ -254,15 +266,20 @@ class Backlog:
         self._boundary = batch.mark
         self.size_bytes -= batch.size_bytes
 
+    @property
+    def _needs_note_for_size(self) -> bool:
+        """Entries that have left the memory can be divided into segments only at noted marks."""
+        return self.added_bytes - self._noted_bytes > self._environment.limits.segment_bytes // 2
+
     def _note_mark(self) -> None:
+        """Add the last mark to the notes, if enough time or data has passed since the one before."""
         marks, last = self.notes.marks, self.last_mark
         if last.index <= (marks[-1].index if marks else self.archived_index):
             return
         since = self.oldest_change()
         age_s = 0.0 if since is None else self._clock() - since
         waited_s = (self._unix_ns() - marks[-1].time_ns) / NS_PER_S if marks else age_s
-        is_large = self.added_bytes - self._noted_bytes > self._environment.limits.segment_bytes // 2
-        if is_large or waited_s >= max(NOTE_S, NOTE_AGE_SHARE * age_s):
+        if self._needs_note_for_size or waited_s >= max(NOTE_S, NOTE_AGE_SHARE * age_s):
             marks.append(last)
             self._noted_bytes = self.added_bytes
             del marks[: -self._environment.limits.notes_max]
