@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import struct
-from dataclasses import dataclass
+from dataclasses import fields
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
@@ -13,7 +13,7 @@ from etcdpy.backup import names
 from etcdpy.backup.documents import decode_document, encode_document
 from etcdpy.backup.encryption import Identities, Recipients
 from etcdpy.backup.errors import DamagedError, MissingError, StoreError
-from etcdpy.backup.format import Anchor, BaseManifest, Gap, Mark, SegmentHeader, StoredFile, Timeline
+from etcdpy.backup.format import Anchor, BaseManifest, BaseState, Mark, SegmentHeader, StoredFile, Timeline
 from etcdpy.backup.packing import Packer, pack, unpack
 from etcdpy.raft.messages import Entry, EntryType
 
@@ -28,20 +28,6 @@ HEADER_BYTES: Final = 32 << 10  # the first read; it holds 700 marks
 DOCUMENT_BYTES_MAX: Final = 16 << 20
 _ENTRY: Final = struct.Struct("<QBI")  # term, type and length of the data, which follows
 _TYPES: Final = tuple(EntryType)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BaseState:
-    """What a member knows about a base before it is stored. `BaseManifest` explains the fields."""
-
-    index: int
-    term: int
-    revision: int
-    time_ns: int
-    release: str
-    lease_ttl_min_s: int
-    anchor: Anchor | None = None
-    gap: Gap | None = None
 
 
 class Archive:
@@ -280,14 +266,7 @@ class BaseWriter:
         manifest = BaseManifest(
             timeline=self._timeline.id,
             cluster_id=self._timeline.cluster_id,
-            index=state.index,
-            term=state.term,
-            revision=state.revision,
-            time_ns=state.time_ns,
-            release=state.release,
-            lease_ttl_min_s=state.lease_ttl_min_s,
-            anchor=state.anchor,
-            gap=state.gap,
+            **{field.name: getattr(state, field.name) for field in fields(BaseState)},
             recipients=archive.recipients.names,
             snapshot=snapshot,
             v2=v2,

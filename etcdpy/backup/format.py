@@ -128,25 +128,35 @@ class StoredFile:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BaseManifest:
-    """Describes a base: the state after the entry `index`, which a member had at `time_ns`.
+class BaseState:
+    """What is known of a base before it is stored: the state after the entry `index`, at `time_ns`.
 
     Attributes:
+        release, lease_ttl_min_s: of the member that had this state.
         anchor: the last entry with data up to `index`, if it is known.
-        snapshot: an etcd snapshot.
-        v2: the v2 store, which is not in a snapshot. It has a file of its own, because it must be encrypted.
     """
 
-    timeline: str
-    cluster_id: int
     index: int
     term: int
     revision: int
     time_ns: int
     release: str
     lease_ttl_min_s: int
-    anchor: Anchor | None
-    gap: Gap | None
+    anchor: Anchor | None = None
+    gap: Gap | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BaseManifest(BaseState):
+    """Describes a stored base.
+
+    Attributes:
+        snapshot: an etcd snapshot.
+        v2: the v2 store, which is not in a snapshot. It has a file of its own, because it must be encrypted.
+    """
+
+    timeline: str
+    cluster_id: int
     recipients: tuple[str, ...]
     snapshot: StoredFile
     v2: StoredFile | None

@@ -3,9 +3,9 @@
 Entry N gives revision N and is applied at second N.
 """
 
-from etcdpy.backup.archive import Archive, BaseState
+from etcdpy.backup.archive import Archive
 from etcdpy.backup.catalog import TimelineCatalog
-from etcdpy.backup.format import Mark, Timeline
+from etcdpy.backup.format import BaseState, Mark, Timeline
 from etcdpy.backup.memory_store import MemoryStore
 from etcdpy.raft.messages import Entry
 

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 
 from etcdpy.backend import BackendError
 from etcdpy.backup import names
-from etcdpy.backup.archive import BaseState
 from etcdpy.backup.archiver.survey import End
 from etcdpy.backup.archiver.tasks import Callback, in_thread
 from etcdpy.backup.errors import BackupError
+from etcdpy.backup.format import BaseState
 from etcdpy.server.errors import ServerError
 
 if TYPE_CHECKING:
