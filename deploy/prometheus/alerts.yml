@@ -172,6 +172,17 @@ groups:
         {{ $labels.instance }} has repeatedly failed to use the archive, or has left a gap in it.
         Its log has the reason.
 
+  - alert: EtcdBackupNotPruned
+    expr: etcdpy_backup_pruning_failures > 2
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdbackupnotpruned
+      description: >-
+        {{ $labels.instance }} has failed {{ $value }} times in a row to remove old files, so the archive grows.
+        Its log has the reason.
+
   - alert: EtcdFewFileDescriptors
     expr: process_open_fds{job=~".*etcd.*"} / process_max_fds > 0.8
     for: 10m

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import takewhile
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from etcdpy.backup import names
@@ -10,18 +10,46 @@ from etcdpy.backup.catalog import TimelineCatalog
 from etcdpy.backup.errors import NewerFormatError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
     from etcdpy.backup.archive import Archive
     from etcdpy.backup.format import BaseManifest
 
 
-def prune(
-    archive: Archive, timeline_id: str, oldest_ns: int, should_stop: Callable[[], bool] = lambda: False
-) -> int:
-    """Delete what is not needed to restore `oldest_ns` and all later moments. Return the number of files.
+@dataclass(frozen=True, slots=True)
+class Retention:
+    """The time up to `now_ns` whose moments must stay restorable.
 
-    The newest base from before that time stays, with everything behind it. It is read and checked first,
+    Attributes:
+        pause_ns_max: a longer time without a new base counts as this. It looks the same whether the cluster
+            was idle or a clock is ahead, and the second must not make all files look old.
+    """
+
+    now_ns: int
+    length_ns: int
+    pause_ns_max: int
+
+    def first_needed(self, bases: Sequence[BaseManifest]) -> BaseManifest | None:
+        """Return the newest base from before the retention. None if all are within it."""
+        age_ns, later_ns = 0, self.now_ns
+        for base in reversed(bases):
+            time_ns = min(base.time_ns, later_ns)
+            age_ns, later_ns = age_ns + min(later_ns - time_ns, self.pause_ns_max), time_ns
+            if age_ns >= self.length_ns:
+                return base
+        return None
+
+    def is_final(self, newest: BaseManifest) -> bool:
+        """Return whether `first_needed` stays the same until there is another base."""
+        return self.now_ns - newest.time_ns >= min(self.length_ns, self.pause_ns_max)
+
+
+def prune(
+    archive: Archive, timeline_id: str, retention: Retention, should_stop: Callable[[], bool] = lambda: False
+) -> int:
+    """Delete what no moment within the retention needs. Return the number of files.
+
+    The newest base from before it stays, with all later files. That base is read and checked first,
     because it replaces all that is deleted. Pruning may be interrupted anywhere, and two members may prune
     at once.
 
@@ -30,13 +58,13 @@ def prune(
         NewerFormatError: a newer release has written to the timeline. Nothing was deleted.
     """
     catalog = TimelineCatalog(archive, timeline_id)
-    old_bases = list(takewhile(lambda base: base.time_ns <= oldest_ns, catalog.bases))
-    if not old_bases:
+    base = retention.first_needed(catalog.bases)
+    if base is None:
         return 0
     deleted = 0
-    for name in _files_before(catalog, old_bases[-1]):
+    for name in _files_before(catalog, base):
         if not deleted:
-            _check_replacement(catalog, old_bases[-1])
+            _check_replacement(catalog, base)
         if should_stop():
             break
         archive.store.delete(name)

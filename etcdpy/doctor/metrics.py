@@ -60,6 +60,7 @@ def parse_metrics(text: str) -> Metrics:
         archived_revision=int(value("etcdpy_backup_archived_revision")),
         is_uploader=value("etcdpy_backup_uploader") > 0,
         gap_closed_at=value("etcdpy_backup_last_gap_timestamp_seconds") or None,
+        pruning_failures=int(value("etcdpy_backup_pruning_failures")),
     )
     return Metrics(
         member_id=int(labels_of("etcd_server_id")["server_id"], 16),

@@ -42,12 +42,14 @@ class Backup:
     Attributes:
         unarchived_age_s: the age of the oldest entry that it has applied and that is not archived; 0 if none.
         gap_closed_at: when it last closed a gap, in seconds since 1970; None if not since its start.
+        pruning_failures: its failed attempts in a row to remove old files.
     """
 
     unarchived_age_s: float = 0.0
     archived_revision: int = 0
     is_uploader: bool = False
     gap_closed_at: float | None = None
+    pruning_failures: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,6 +7,7 @@ from etcdpy.backup.archive import Archive
 from etcdpy.backup.catalog import TimelineCatalog
 from etcdpy.backup.format import BaseState, Mark, Timeline
 from etcdpy.backup.memory_store import MemoryStore
+from etcdpy.backup.retention import Retention
 from etcdpy.raft.messages import Entry
 
 SECOND = 10**9
@@ -56,6 +57,11 @@ def base_state(index, gap=None):
     return BaseState(
         index=index, term=2, revision=index, time_ns=index * SECOND, release="1.0", lease_ttl_min_s=2, gap=gap
     )
+
+
+def back_to(second):
+    """Return a retention that begins at this second."""
+    return Retention(1000 * SECOND, (1000 - second) * SECOND, 1000 * SECOND)
 
 
 def read_moment(catalog, **moment):

@@ -91,7 +91,9 @@ class Scene:
 
     def repeat(self, report, *flags, code=0):
         """Run the command that a report names."""
-        return self.decode(self.run(*PATIENT, *shlex.split(report["command"])[1:], "-wjson", *flags, code=code))
+        return self.decode(
+            self.run(*PATIENT, *shlex.split(report["command"])[1:], "-wjson", *flags, code=code)
+        )
 
     def decode(self, output):
         """Parse a report. Its `keys` has the lists that are not empty."""

@@ -20,7 +20,7 @@ from etcdpy.backup.retention import prune
 from etcdpy.backup.store import open_store
 from etcdpy.proto import raft_internal_pb2, rpc_pb2
 from etcdpy.raft.messages import Entry, EntryType
-from tests.backup.archives import SECOND, History
+from tests.backup.archives import History, back_to
 from tests.support.groups import sized
 
 PRIVATE, PUBLIC = generate_identity()
@@ -126,7 +126,7 @@ def test_a_newer_format_is_refused_by_name_and_not_pruned(monkeypatch):
     with pytest.raises(NewerFormatError, match=f"{name} has format 2, and this release reads format 1"):
         history.catalog().choose()
     with pytest.raises(NewerFormatError):
-        prune(history.archive, history.id, 100 * SECOND)
+        prune(history.archive, history.id, back_to(100))
     assert history.store.counts["delete"] == 0
 
 

@@ -7,12 +7,14 @@ import pytest
 
 from etcdpy.backup.archiver.environment import Limits
 from etcdpy.backup.errors import NotRestorableError, StoreError
+from etcdpy.metrics import exposition
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from etcdpy.testing.simulation.machine import EPOCH_S, Process
 from etcdpy.wal.log import HELD_SEGMENTS_MAX
 from tests.backup.simulated import ArchivedCluster
 from tests.support.groups import sized
+from tests.support.scrape import parse
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 
@@ -338,6 +340,36 @@ def test_a_clock_that_jumps_ahead_prunes_nothing_and_is_reported(clock_error_s):
     clock_error_s[0], failures = 0, report.failures
     cluster.write(1.0)
     assert report.failures > failures
+
+
+def test_a_member_that_starts_with_a_clock_that_is_ahead_keeps_the_archive(clock_error_s):
+    cluster = ArchivedCluster(1, backup_retention_s=7 * 24 * 3600.0).start()
+    (machine,) = cluster.machines
+    for release, clock_error_s[0] in (("first", 0), ("second", 0), ("third", 10**8), ("fourth", 10**8)):
+        machine.crash()
+        cluster.backups.releases[machine.id] = release
+        cluster.start().write(2.0, pause_s=1.0)
+        cluster.settle()
+    assert cluster.timeline().choose(revision=2).revision == 2
+
+
+def test_pruning_that_keeps_failing_is_counted_until_it_succeeds():
+    def refuse_deletions(operation, _):
+        if operation == "delete":
+            raise StoreError("access denied")
+
+    def failures():
+        text = exposition(cluster.archiver(machine).families())
+        return parse(text).value("etcdpy_backup_pruning_failures")
+
+    cluster = ArchivedCluster(1, backup_interval_s=0.5, backup_retention_s=6.0).start()
+    (machine,) = cluster.machines
+    cluster.backups.stores[machine.id].before = refuse_deletions
+    cluster.write(20.0, pause_s=1.0)
+    assert failures() >= 3
+    cluster.backups.stores[machine.id].before = None
+    cluster.run_for(3.0)
+    assert failures() == 0
 
 
 def test_a_base_from_a_clock_that_is_behind_is_not_chosen_for_earlier_times(clock_error_s):

@@ -9,9 +9,9 @@ from etcdpy.backup.catalog import Catalog, time_text
 from etcdpy.backup.errors import DamagedError, MissingError, NotRestorableError, StoreError
 from etcdpy.backup.format import Gap, Mark
 from etcdpy.backup.memory_store import MemoryStore
-from etcdpy.backup.retention import prune
+from etcdpy.backup.retention import Retention, prune
 from etcdpy.backup.store import open_store
-from tests.backup.archives import SECOND, History, ranges, read_moment
+from tests.backup.archives import SECOND, History, back_to, ranges, read_moment
 from tests.support.groups import sized
 
 OTHER_ID = "00000000000000bb"
@@ -183,7 +183,7 @@ def test_a_long_log_is_listed_and_chosen_from_with_few_reads(monkeypatch):
 @pytest.mark.parametrize("oldest", [4, 5, 34, 35, 36, 60, 80, 100, 500])
 def test_pruning_keeps_each_time_within_the_retention(oldest):
     history = with_gap(History())
-    prune(history.archive, history.id, oldest * SECOND)
+    prune(history.archive, history.id, back_to(oldest))
     catalog = history.catalog()
     assert catalog.bases[0].index == max(index for index in (5, 35, 80) if index <= max(oldest, 5))
     for second in [*range(max(oldest, 5), 56), *range(max(oldest, 80), 101), 500]:
@@ -200,10 +200,24 @@ def test_pruning_under_a_folder_deletes_only_its_own_old_files(tmp_path):
     left_by_crashes = [f"log/{6:020}.tmp-{1:016}", f"base/{7:020}-{1:016}", f"base/{7:020}.json.tmp-{1:016}"]
     for name in kept + left_by_crashes:
         (folder / name).touch()
-    assert prune(history.archive, history.id, 90 * SECOND) == 2 * 2 + 4 + len(left_by_crashes)
+    assert prune(history.archive, history.id, back_to(90)) == 2 * 2 + 4 + len(left_by_crashes)
     assert all((folder / name).exists() for name in kept)
     assert [ranges(one) for one in Catalog(history.archive).timelines] == [[(80, 100)], [(5, 55), (80, 100)]]
-    assert prune(history.archive, history.id, 90 * SECOND) == 0
+    assert prune(history.archive, history.id, back_to(90)) == 0
+
+
+@pytest.mark.parametrize(
+    ("now", "later_bases", "first"),
+    [(105, [], 30), (10**6, [], 40), (10**6, [10**6], 40), (10**6 + 10, [10**6], 50), (105, [10**6], 30)],
+    ids=["right", "ahead", "ahead with a base", "a day later", "right again"],
+)
+def test_a_clock_that_is_ahead_costs_one_day_of_the_retention(now, later_bases, first):
+    """A day has ten seconds here."""
+    history = History()
+    for second in [*range(10, 101, 10), *later_bases]:
+        history.base(second)
+    prune(history.archive, history.id, Retention(now * SECOND, 70 * SECOND, 10 * SECOND))
+    assert history.catalog().bases[0].index == first
 
 
 def test_nothing_is_pruned_for_a_damaged_base():
@@ -211,7 +225,7 @@ def test_nothing_is_pruned_for_a_damaged_base():
     base = history.catalog().bases[1]
     history.store.contents[base.name_of(base.snapshot)] += b"x"
     with pytest.raises(DamagedError):
-        prune(history.archive, history.id, 40 * SECOND)
+        prune(history.archive, history.id, back_to(40))
     assert history.store.counts["delete"] == 0
 
 
@@ -226,10 +240,10 @@ def test_interrupted_pruning_leaves_what_is_listed_restorable(deletions):
 
     failing.before = fail
     with pytest.raises(StoreError):
-        prune(Archive(failing), history.id, 90 * SECOND)
+        prune(Archive(failing), history.id, back_to(90))
     catalog = history.catalog()
     for span in catalog.spans():
         for mark in (span.first, span.last):
             read_moment(catalog, revision=mark.revision)
     assert not catalog.problems
-    assert prune(history.archive, history.id, 90 * SECOND) == 8 - deletions
+    assert prune(history.archive, history.id, back_to(90)) == 8 - deletions

@@ -25,7 +25,7 @@ from etcdpy.backup.memory_store import MemoryStore
 from etcdpy.backup.object_store import PART_BYTES
 from etcdpy.backup.retention import prune
 from etcdpy.backup.store import check_conditional_creation, open_store
-from tests.backup.archives import SECOND, History, ranges, read_moment
+from tests.backup.archives import History, back_to, ranges, read_moment
 from tests.backup.s3_server import ACCESS_KEY, SECRET_KEY, running_s3_server, use_made_up_keys
 
 ON_S3 = pytest.mark.external
@@ -99,7 +99,7 @@ def test_an_encrypted_archive_with_a_base_of_several_parts_is_pruned_under_a_fol
     history.base(5)
     history.log(6, 35)
     base, pieces = history.base(30, content=[content]), []
-    assert prune(history.archive, history.id, 32 * SECOND) == 4
+    assert prune(history.archive, history.id, back_to(32)) == 4
     assert ranges(Catalog(history.archive).choose_timeline()) == [(30, 35)]
     history.archive.read_base(base, pieces.append)
     assert b"".join(pieces) == content
@@ -193,7 +193,7 @@ def steps_of_an_archive(history):
     yield history.segment(6, 10).revision_after
     yield history.segment(11, 15).revision_after
     yield history.base(15, v2_data=b"v2").revision
-    prune(history.archive, history.id, 20 * SECOND)
+    prune(history.archive, history.id, back_to(20))
     yield 15
 
 

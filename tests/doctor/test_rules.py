@@ -217,6 +217,10 @@ def test_a_gap_in_the_backup_is_reported_for_a_day():
     assert [codes(archiving(1, gap_closed_at=NOW - hours * 3600)) for hours in (23, 25)] == ["backup-gap", ""]
 
 
+def test_pruning_that_keeps_failing_is_reported():
+    assert [codes(archiving(1, pruning_failures=count)) for count in (2, 3)] == ["", "backup-not-pruned"]
+
+
 def test_a_member_that_receives_nothing_does_not_vouch_for_the_backup():
     cut_off = archiving(3, changes={"status": {"leader": 0}, "contact": NO_READ})
     assert codes(archiving(1, 200), member(2), cut_off) == "cut-off-member backup-lags"

@@ -31,6 +31,7 @@ class Report:
         self._environment = environment
         self._log, self._clock = environment.member.log, environment.member.clock
         self.failures = self.gaps = self._gap_ns = 0
+        self._pruning_failures = 0  # since the last success
         self._failing: dict[str, float] = {}  # when each task was last reported
         self._behind_at = self._gave_up_at = -math.inf
 
@@ -53,7 +54,7 @@ class Report:
             self._log.error("backup failed; restart this member to continue it", error=error)
 
     def compare_clocks(self, header: SegmentHeader) -> None:
-        """Times in a timeline never decrease, so one that is too late is repeated for all further changes."""
+        """Report a segment with times in the future. Times never decrease, so later changes get them too."""
         ahead_s = (header.marks[-1].time_ns - self._environment.platform.unix_ns()) // NS_PER_S
         if ahead_s <= CLOCK_ERROR_S_MAX:
             self.succeeded("record times")
@@ -67,6 +68,16 @@ class Report:
     def succeeded(self, task: str) -> None:
         if self._failing.pop(task, None) is not None:
             self._log.info("backup works again", task=task)
+
+    def pruning_failed(self, error: BackupError) -> None:
+        self._pruning_failures += 1
+        self.failed("remove old files", error)
+
+    def pruned(self, timeline_id: str, files: int) -> None:
+        self._pruning_failures = 0
+        self.succeeded("remove old files")
+        if files:
+            self._log.info("removed old files of the backup", timeline=timeline_id, files=files)
 
     def found_timeline(self, survey: Survey, *, is_new: bool) -> None:
         timeline = survey.timeline
@@ -104,5 +115,7 @@ class Report:
         yield single("etcdpy_backup_gaps_total", self.gaps)
         yield single("etcdpy_backup_last_base_timestamp_seconds", base_ns / NS_PER_S)
         yield single("etcdpy_backup_last_gap_timestamp_seconds", self._gap_ns / NS_PER_S)
+        # Only the uploader prunes, so no other member would ever reset its count.
+        yield single("etcdpy_backup_pruning_failures", self._pruning_failures if is_uploader else 0)
         yield single("etcdpy_backup_unarchived_age_seconds", age_s)
         yield single("etcdpy_backup_uploader", int(is_uploader))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.backup.archiver.tasks import Task, in_thread
 from etcdpy.backup.errors import BackupError
-from etcdpy.backup.retention import prune
+from etcdpy.backup.retention import Retention, prune
 from etcdpy.server.apply.alarms import CORRUPT
 from etcdpy.server.runtime import NS_PER_S
 
@@ -59,7 +59,7 @@ class Upkeep:
         self.is_closing_gap = False
         self._retry_at = self._next_base_at = self._prune_at = -math.inf
         self._retry_s = 0.0
-        self._pruned_base = ""  # the newest base, if everything before it is pruned
+        self._pruned_base = ""  # the newest base, if nothing more can be pruned until there is another
         # Sums over the segments that this member has seen.
         self._entries = self._entry_bytes = 0
         self._other_settings_index = 0
@@ -142,7 +142,7 @@ class Upkeep:
         self._on_base(survey.timeline, base, gap)
 
     def _trusted_ns(self) -> int:
-        """Return the time without a recent jump ahead, after which all files would look old."""
+        """Return the wall clock's time, less any jump ahead of the last day, which would age all files."""
         now_ns, now = self._environment.platform.unix_ns(), self._member.clock()
         expected_ns = self._agreed[0] + int((now - self._agreed[1]) * NS_PER_S)
         if now_ns - expected_ns > JUMP_S_MAX * NS_PER_S and now - self._jumped_at < JUMP_IGNORED_S:
@@ -154,15 +154,14 @@ class Upkeep:
 
     async def _prune(self, newest: BaseManifest) -> None:
         environment, member = self._environment, self._member
-        oldest_ns = self._trusted_ns() - int(member.config.backup_retention_s * NS_PER_S)
-        job = partial(prune, environment.archive, newest.timeline, oldest_ns, lambda: member.is_stopped)
+        length_ns, pause_ns_max = int(member.config.backup_retention_s * NS_PER_S), int(BASE_S * NS_PER_S)
+        retention = Retention(self._trusted_ns(), length_ns, pause_ns_max)
+        job = partial(prune, environment.archive, newest.timeline, retention, lambda: member.is_stopped)
         try:
             files = await in_thread(environment.worker, job)
         except BackupError as error:
-            self._report.failed("remove old files", error)
+            self._report.pruning_failed(error)
             return
-        self._report.succeeded("remove old files")
-        if files:
-            member.log.info("removed old files of the backup", timeline=newest.timeline, files=files)
-        if newest.time_ns <= oldest_ns:
+        self._report.pruned(newest.timeline, files)
+        if retention.is_final(newest):
             self._pruned_base = newest.name

@@ -20,6 +20,8 @@ UNARCHIVED_AGE_S_MAX: Final = 60
 UNARCHIVED_INTERVALS_MAX: Final = 3
 # A gap cannot be repaired, so it is reported only for this time.
 GAP_REPORTED_S: Final = 24 * 3600
+# The limit of the alert EtcdBackupNotPruned. Pruning is tried each hour, and may meet a short outage.
+PRUNING_FAILURES_MAX: Final = 2
 
 
 def is_backup_learner(member: Member, seen: Observations) -> bool:
@@ -35,7 +37,7 @@ def unarchived_age_s(seen: Observations) -> int | None:
 
 
 def check_backup(seen: Observations) -> Iterator[Finding]:
-    """Report an archive that is behind, that no member continues, or that has a gap."""
+    """Report an archive that is behind, that no member continues, that has a gap or is not pruned."""
     current, age_s = _current_backups(seen), unarchived_age_s(seen)
     if age_s is not None and age_s > min(_age_limit_s(member) for member, _ in current):
         yield Finding(
@@ -64,6 +66,15 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
                 f"Within the last day, {member.label} has closed a gap in the backup.",
                 "Moments in a gap cannot be restored; all others can. `etcdpyutl backup list URL` shows the "
                 "gaps and their causes.",
+                (member.id,),
+            )
+        if member.backup is not None and member.backup.pruning_failures > PRUNING_FAILURES_MAX:
+            yield Finding(
+                Level.WARNING,
+                "backup-not-pruned",
+                f"{member.label} keeps failing to remove old files of the backup, so the archive grows.",
+                "The log line `backup failed` has the error. Check that the credentials may delete files, "
+                "and run `etcdpyutl backup verify URL`: nothing is removed before a damaged base.",
                 (member.id,),
             )
 

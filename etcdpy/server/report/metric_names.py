@@ -239,6 +239,7 @@ METRICS: Mapping[str, tuple[str, str]] = {
     "etcdpy_backup_gaps_total": ("counter", "Number of gaps in the archive that this member has closed."),
     "etcdpy_backup_last_base_timestamp_seconds": ("gauge", "Time of the newest known base; 0 without one."),
     "etcdpy_backup_last_gap_timestamp_seconds": ("gauge", "When this member last closed a gap; 0 if never."),
+    "etcdpy_backup_pruning_failures": ("gauge", "Failed attempts in a row to remove old files."),
     "etcdpy_backup_unarchived_age_seconds": (
         "gauge",
         "Age of the oldest change that is not known to be restorable from the archive; 0 without one.",
