@@ -315,7 +315,7 @@ class _FileWriter:
 
 
 def _never_decreasing(marks: Iterable[Mark], time_ns: int) -> Iterator[Mark]:
-    """Clocks are set back, and those of two members differ. The search for a time needs an order."""
+    """Raise each time to the one before it. Clocks may differ or go back, but a search needs an order."""
     for mark in marks:
         time_ns = max(time_ns, mark.time_ns)
         yield Mark(mark.index, mark.revision, time_ns, bool(mark.is_approximate))
@@ -331,7 +331,7 @@ def _split_segment(name: str, data: bytes) -> tuple[SegmentHeader, bytes]:
 
 
 def _encode_entries(entries: Sequence[Entry]) -> bytes:
-    """A member spends this time for each put, so there is no loop in Python."""
+    """Return the unpacked body of a segment. A loop in Python would slow down each put."""
     terms, kinds = map(attrgetter("term"), entries), map(attrgetter("type"), entries)
     datas = list(map(attrgetter("data"), entries))
     parts = datas * 2

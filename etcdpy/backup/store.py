@@ -31,13 +31,17 @@ class Store(Protocol):
         """Write a whole file, atomically and durably. Return False and change nothing if the name exists."""
 
     def upload(self, name: str) -> Upload:
-        """Begin a large file under a name that nobody else uses. A crash may leave a part of it."""
+        """Begin a large file that is written in pieces.
+
+        Unlike `create`, this is not atomic: a crash may leave a part of the file, and the caller must choose
+        a name that no other writer uses.
+        """
 
     def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
         """Return a file or a range, which is shorter at the end of the file. Raises MissingError."""
 
     def files(self, folder: str, after: str = "") -> Iterator[str]:
-        """Yield the last parts of the names in a folder that sort behind `after`, in any order."""
+        """Yield the names in a folder, without the folder, that are greater than `after`, in any order."""
 
     def folders(self) -> list[str]:
         """Return the folders at the top."""

@@ -12,6 +12,8 @@ import pytest
 
 from etcdpy.backup import documents, names
 from etcdpy.backup.archive import Archive
+from etcdpy.backup.archiver.backlog import BATCH_BYTES, ENTRY_BYTES
+from etcdpy.backup.archiver.environment import Limits
 from etcdpy.backup.encryption import Identities, Recipients, generate_identity
 from etcdpy.backup.errors import DamagedError, NewerFormatError, SettingError, StoreError, WrongKeyError
 from etcdpy.backup.format import Anchor, Mark
@@ -65,9 +67,12 @@ def test_entries_of_all_kinds_are_read_back(keys):
     assert (header.anchor, header.last_term, header.revision_after) == (Anchor.of(entries[1]), 1 << 62, 4)
 
 
-def test_a_header_with_many_marks_is_read():
-    history = History()
-    assert history.segment(1, 2000) == history.archive.read_header(history.id, 1)
+def test_the_largest_segment_with_a_mark_for_each_entry_is_read():
+    history, count = History(), 2 * Limits().segment_bytes // (ENTRY_BYTES + BATCH_BYTES)
+    first = 1 << 60  # for the longest numbers
+    marks = [Mark(number, number, number) for number in range(first, first + count)]
+    header = history.segment(first, first + count - 1, marks)
+    assert history.archive.read_header(history.id, first) == header
 
 
 def test_the_second_writer_of_a_name_gets_the_file_of_the_first(keys):
@@ -248,6 +253,12 @@ def test_identity_files_as_editors_save_them(tmp_path, encoding):
     path.write_bytes(f"# public key: {PUBLIC}\r\n\r\n {OTHER_PRIVATE} \r\n'{PRIVATE}'".encode(encoding))
     history = small(recipients=Recipients([f'"{PUBLIC}"\r']), identities=Identities.from_files([path]))
     assert history.archive.read_segment(history.id, 6)[1] == history.entries(6, 7)
+
+
+def test_the_last_of_a_thousand_keys_in_a_file_is_found(tmp_path):
+    entry = "# created: 2026-01-31T14:05:00+01:00\n# public key: {}\n{}\n".format
+    (tmp_path / "keys").write_text(entry(OTHER_PUBLIC, OTHER_PRIVATE) * 999 + entry(PUBLIC, PRIVATE))
+    Identities.from_files([tmp_path / "keys"]).check("name", [PUBLIC])
 
 
 def test_wrong_keys_are_refused_without_being_repeated(tmp_path):

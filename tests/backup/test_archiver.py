@@ -12,6 +12,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from etcdpy.testing.simulation.machine import EPOCH_S, Process
 from etcdpy.wal.log import HELD_SEGMENTS_MAX
+from etcdpy.wal.segment import list_segments
 from tests.backup.simulated import ArchivedCluster
 from tests.support.groups import sized
 from tests.support.scrape import parse
@@ -179,7 +180,7 @@ def test_a_long_outage_that_nearly_fills_the_held_files_leaves_no_gap():
     (machine,) = cluster.machines
     cluster.set_down(True)
     until = cluster.clock.now + outage_s
-    while len(machine.disk.list_directory(machine.config.data_dir / "member/wal")) < HELD_SEGMENTS_MAX - 1:
+    while len(list_segments(machine.disk, machine.config.data_dir / "member/wal")) < HELD_SEGMENTS_MAX:
         cluster.write(outage_s / 3000, value=bytes(1000), pause_s=outage_s / 3000)
     cluster.run_for(until - cluster.clock.now)
     cluster.set_down(False)

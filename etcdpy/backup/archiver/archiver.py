@@ -41,16 +41,16 @@ LEADER_AGE = 1.25
 MEMBER_AGES = (1.35, 1.45, 1.5, 1.55)
 RETRY = 0.4
 LIST_EVERY = 12
-# A member that lacks entries, or misses the first base, leaves so much time to the others.
+# Intervals for which a member waits for the others before it closes a gap or makes the first base.
 PATIENCE = 2
 # A member also takes over when its backlog has this share of its memory, because the disk is slower.
 TAKEOVER_SHARE = 0.75
-# All timelines are compared so often, also in an idle cluster, whose archive may have been removed.
+# How often all timelines are compared, also in an idle cluster, whose archive may have been removed.
 SEARCH_S = 3600.0
 # After a longer pause of the process, the marks are approximate until it has caught up.
 PAUSE_S = 1.0
-# A member that is cut off or lags sees nothing to archive. So it confirms this often that it has all changes,
-# and after the second time without that, it assumes that there were some.
+# A member that is cut off or lags sees nothing to archive. So it checks this often, with a linearizable read,
+# that it has all changes. After `UNCONFIRMED_S_MAX` without success, it reports the backup as behind.
 CONFIRM_S = 10.0
 UNCONFIRMED_S_MAX = 30.0
 
@@ -224,7 +224,10 @@ class Archiver:
     # One round.
 
     def _maybe_begin(self) -> None:
-        """Begin when the member has published itself: no other history has that entry."""
+        """Look for the timeline once the member has announced its URLs in the log.
+
+        That entry is in no other history, so a new timeline can be recognised by it.
+        """
         if not self._has_begun and self._member.background.publishing.is_published:
             self._has_begun = True
             self.backlog.add_applied()
@@ -306,6 +309,7 @@ class Archiver:
         self._bases.drop_copy()
 
     def _accept(self, found: Survey, *, is_own_work: bool = False) -> None:
+        """Record the new state of the timeline. If another member has extended it, that one uploads now."""
         before, timeline, now = self.survey, found.timeline, self._member.clock()
         if before is None or before.timeline != timeline:
             self.is_uploader = timeline == self._timelines.created
@@ -360,7 +364,7 @@ class Archiver:
             self.report.lost_timeline(before.timeline)
             self._leave_timeline()
             return
-        # Members apply an entry at different times.
+        # The store may have kept another member's segment. Its times differ even if its entries are equal.
         is_own_work = header.last_index == marks[-1].index and header.marks[-1].time_ns == max(
             mark.time_ns for mark in (*marks, *(before.end.header.marks if before.end.header else ()))
         )

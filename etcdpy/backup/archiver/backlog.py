@@ -1,6 +1,9 @@
 """The applied entries that are not known to be archived, with the revisions and times at which they end.
 
 The newest are in memory. Older ones are read from the write-ahead log, whose files are held for that.
+
+A *mark* is the index, the revision and the time after a batch of entries. The log has only the index,
+so some marks are saved in `Notes`.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ if TYPE_CHECKING:
 
 # What an entry and a batch take in memory beside their data.
 ENTRY_BYTES, BATCH_BYTES = 100, 300
-# Each batch of a burst gets a mark. Further ones share a mark for this time, or up to a pause.
+# Up to `MARKS_BURST` quick batches get a mark each. Then batches share one for `MARK_S`, or up to a pause.
 MARK_S = 0.05
 MARKS_BURST = 100
 PAUSE_NS = 20_000_000
@@ -38,7 +41,7 @@ SHARED_BYTES_MAX = 256 << 10
 # A mark is kept across a restart after this time, or this share of the backlog's age if that is more.
 NOTE_S = 1.0
 NOTE_AGE_SHARE = 0.01
-# A segment ends at a mark. Without one in so many times its usual size, a base is made instead.
+# A segment must end at a mark. If the log has none within the size of so many segments, a base replaces it.
 UNMARKED_SEGMENTS_MAX = 8
 
 # The index, the revision and the time after the member has applied a batch.
@@ -70,7 +73,8 @@ class Backlog:
     """The entries behind `archived_index` up to `last_index`.
 
     Attributes:
-        added_bytes: the size of all entries so far; `size_bytes` is that of those in memory.
+        added_bytes: the size of all entries since the start.
+        size_bytes: the size of those in memory.
         is_catching_up: entries are applied later than they were committed, so their marks are approximate.
         needed_from: entries before this index will not be uploaded, because a base is closing a gap.
     """
@@ -93,7 +97,7 @@ class Backlog:
         self._hold_files()
 
     def _begin_at(self, index: int) -> None:
-        """Continue behind the member's present state, which it has not reached through `add_applied`."""
+        """Empty the backlog and let it begin after `index`: at the start, or after a leader's snapshot."""
         self._state = self._member.state
         self.last_index, self._revision = index, self._state.store.revision
         # The mark of the last entry that is not in memory.
@@ -103,7 +107,7 @@ class Backlog:
         self.is_catching_up = True
 
     def note_applied(self) -> None:
-        """Note that entries were applied. This runs for each batch, so under load most calls do little."""
+        """Note that a batch was applied. Under load, its entries are taken later with those of others."""
         member, now_ns = self._member, self._unix_ns()
         is_due = now_ns >= self._next_mark_ns
         if is_due and self._deferred and now_ns - self._deferred[-1][2] > PAUSE_NS:
@@ -170,7 +174,7 @@ class Backlog:
         self._hold_files()
 
     def archived_to(self, index: int) -> None:
-        """Forget the entries up to an index. It goes back if the member changes to another timeline."""
+        """Forget the entries up to an index. It may be lower than before if the timeline has changed."""
         self.archived_index = index
         while self._batches and self._batches[0].entries[-1].index <= index:
             self._drop_batch()
@@ -193,7 +197,7 @@ class Backlog:
         return self._batches[-1].mark if self._batches else self._boundary
 
     def anchor(self) -> Anchor | None:
-        """Return the anchor of a recent request."""
+        """Return the anchor of the last request that changed something; None if that is not known."""
         requests = (
             one for one in reversed(self._last_change) if one.data and not one.type and not is_login(one)
         )
@@ -240,7 +244,11 @@ class Backlog:
         return entries[after + 1 - entries[0].index :], marks
 
     async def _read(self, low: int, ends: list[int]) -> list[Entry]:
-        """Read from the write-ahead log up to the first of `ends` at which the entries fill a segment."""
+        """Read the entries for one segment from the write-ahead log, beginning with `low`.
+
+        Args:
+            ends: the indexes that have a mark, at one of which the segment must end.
+        """
         member, segment_bytes = self._member, self._environment.limits.segment_bytes
         committed = min(member.applied_index, member.node.saved_index)
         term = member.node.term_at(committed)
@@ -285,7 +293,10 @@ class Backlog:
             del marks[: -self._environment.limits.notes_max]
 
     def _hold_files(self) -> None:
-        """Keep the files of the write-ahead log that have the backlog, while their volume has room."""
+        """Tell the write-ahead log not to delete unarchived entries, so that an outage leaves no gap.
+
+        Nothing is held while the log's volume is short of room, or before the member has found its timeline.
+        """
         volume = self._member.background.space.volumes.by_name.get(WAL)
         has_room = volume is None or volume.available_bytes > 2 * PLENTY_BYTES
         is_needed = has_room and self.notes.place is not None

@@ -30,7 +30,7 @@ class Place(NamedTuple):
     archived_index: int
 
     def is_in(self, timeline: Timeline) -> bool:
-        """The id alone is not enough: it is used again if the archive is deleted."""
+        """Return whether this is that timeline. Its id alone is used again if the archive is deleted."""
         return (self.timeline_id, self.created_ns) == (timeline.id, timeline.created_ns)
 
 

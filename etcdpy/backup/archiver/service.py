@@ -34,10 +34,10 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# A member that stops waits so long for its last upload.
+# How long a member that stops waits for its last upload.
 STOP_S = 2.0
-# An archive on a volume of the member leaves this share of it free, or 1 GiB, and room for the next file of
-# the log and a copy of the database.
+# An archive on a volume of the member leaves this share of it free, but at most 1 GiB. It also leaves room
+# for the next file of the log and a copy of the database.
 FREE_SHARE = 0.25
 
 
@@ -133,7 +133,10 @@ class DaemonWorker:
 
 
 def _check_room(config: Config, directory: Path | None, size_bytes: int) -> None:
-    """Raise StoreError if the archive is on a volume of the member, which needs the remaining room."""
+    """Raise StoreError if writing `size_bytes` to the archive would take room that the member needs.
+
+    That can only happen if the archive's directory is on the volume of the database or of the log.
+    """
     if directory is None:
         return
     volume = next(filter(None, map(volume_of, (directory, *directory.parents))), None)

@@ -24,9 +24,9 @@ if TYPE_CHECKING:
 FIRST = "the first backup of this cluster"
 FORCED = "--force-new-cluster"
 DIFFERENT = "the cluster's log does not continue an earlier timeline"
-# A member that cannot compare a timeline waits so many intervals for another member to continue it.
+# Intervals for which a member that cannot compare a timeline waits for another member to continue it.
 UNCERTAIN_INTERVALS = 4
-# While the timeline grows it waits so many times as long: the other member may be uploading a backlog.
+# The wait is longer by this factor while the timeline grows: the other member may be uploading a backlog.
 MOVING_FACTOR = 10
 
 
@@ -103,6 +103,11 @@ class Timelines:
             self._is_probed = True
 
     async def _has(self, end: End, compared: int) -> bool | None:
+        """Return whether the member's log has the entry at which a file ends; None if it cannot tell.
+
+        Args:
+            compared: up to this index the timeline is known to be the member's, so that proves nothing new.
+        """
         backlog = self._backlog
         if end.index > backlog.last_index:
             # Whatever a member of this cluster has archived is committed.
@@ -124,22 +129,30 @@ class Timelines:
         self._member.confirm_read(lambda error: done(None, None if error is None else NotReady()))
 
     def _is_left_by_force(self, timeline: Timeline) -> bool:
-        """Return whether members that `--force-new-cluster` has removed may continue a timeline.
+        """Return whether `--force-new-cluster` forbids this member to continue a timeline.
 
-        The flag is often still set at later starts, which need no timeline of their own.
+        The members that the flag has removed may still write to it. A timeline that was begun for the flag is
+        allowed, because the flag is often still set at later starts.
         """
         is_new = timeline == self.created or (self._was_alone and timeline.reason == FORCED)
         return self._is_forced and not is_new
 
     def _is_before_own(self, timeline: Timeline) -> bool:
-        """Return whether the member has used a later timeline, so that nobody will continue this one."""
+        """Return whether a timeline is older than the one that this member has last used.
+
+        The cluster has left it, so there is no need to wait for another member to continue it.
+        """
         place = self._backlog.notes.place
         return place is not None and timeline.created_ns < place.created_ns
 
     def _wait_for_others(self, ends: list[int]) -> None:
-        """Raise NotReady while another member may still add an entry to a timeline that this one has too.
+        """Raise NotReady for a while if there are timelines that this member cannot compare with its log.
 
-        A member that has joined with a snapshot has none of the earlier entries.
+        A member that has joined with a snapshot has none of their entries. If one of them is its cluster's,
+        another member will soon archive an entry that both have.
+
+        Args:
+            ends: the last indexes of these timelines.
         """
         member = self._member
         if not ends or len(member.state.membership.members) == 1:

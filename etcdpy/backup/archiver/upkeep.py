@@ -24,13 +24,13 @@ if TYPE_CHECKING:
 
 BASE_S = 24 * 3600.0
 PRUNE_S = 3600.0
-# A base is due when the entries behind the last one are so many times as large.
+# A base is due when the entries since the last one exceed its size by this factor.
 LOG_FACTOR = 2
 # Intervals between two bases of one member, unless nothing can be restored without the second.
 BASE_PAUSE = 12
 # The pause after a failed base doubles from one interval up to this.
 RETRY_S_MAX = 300.0
-# Pruning ignores a larger jump of the wall clock, until the clock has been ahead for the second time.
+# If the wall clock jumps ahead by more than `JUMP_S_MAX`, pruning ignores that for `JUMP_IGNORED_S`.
 JUMP_S_MAX = 60
 JUMP_IGNORED_S = 24 * 3600.0
 
