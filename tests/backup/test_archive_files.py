@@ -11,7 +11,7 @@ import pyrage
 import pytest
 
 from etcdpy.backup import documents, names
-from etcdpy.backup.archive import Archive
+from etcdpy.backup.archive import PIECE_ENTRIES, Archive
 from etcdpy.backup.archiver.backlog import BATCH_BYTES, ENTRY_BYTES
 from etcdpy.backup.archiver.environment import Limits
 from etcdpy.backup.encryption import Identities, Recipients, generate_identity
@@ -65,6 +65,13 @@ def test_entries_of_all_kinds_are_read_back(keys):
     header = history.archive.write_segment(history.id, entries, marks=[Mark(9, 4, 5, True)], **arguments)
     assert history.archive.read_segment(history.id, 7) == (header, entries)
     assert (header.anchor, header.last_term, header.revision_after) == (Anchor.of(entries[1]), 1 << 62, 4)
+
+
+@pytest.mark.parametrize("count", [PIECE_ENTRIES, PIECE_ENTRIES + 1, 2 * PIECE_ENTRIES])
+def test_entries_that_are_packed_in_pieces_are_read_back(keys, count):
+    history = History(**keys)
+    header = history.segment(1, count, [Mark(count, count, 0)])
+    assert history.archive.read_segment(history.id, 1) == (header, history.entries(1, count))
 
 
 def test_the_largest_segment_with_a_mark_for_each_entry_is_read():

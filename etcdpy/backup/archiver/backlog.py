@@ -241,7 +241,8 @@ class Backlog:
             entries += batch.entries
             marks.append(batch.mark)
             size += batch.size_bytes
-        return entries[after + 1 - entries[0].index :], marks
+        del entries[: after + 1 - entries[0].index]
+        return entries, marks
 
     async def _read(self, low: int, ends: list[int]) -> list[Entry]:
         """Read the entries for one segment from the write-ahead log, beginning with `low`.
