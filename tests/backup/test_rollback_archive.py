@@ -125,7 +125,9 @@ def restore(server, snapshot, *flags):
     subprocess.run([*command, f"--data-dir={server.data_directory}"], check=True, capture_output=True)
 
 
-def test_the_archive_of_another_cluster_or_timeline_is_refused(start, candidate, reference, tmp_path):
+def test_the_archive_of_another_cluster_or_timeline_is_refused(
+    start, candidate, reference, tmp_path, monkeypatch
+):
     url, snapshot = (tmp_path / "archive").as_uri(), tmp_path / "snapshot"
     server = Server(candidate, tmp_path, (*QUICK, OFTEN, f"--backup-url={url}"))
     scene = start(server)
@@ -136,6 +138,7 @@ def test_the_archive_of_another_cluster_or_timeline_is_refused(start, candidate,
     end = scene.put(b="same")
     wait_until_archived(url, end)
     server.kind, server.flags = reference, QUICK
+    monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 0)  # nothing more is archived
 
     def refusal(revision=shared):
         before = scene.revision
