@@ -71,9 +71,11 @@ def test_files_are_created_once_read_listed_and_deleted(store):
 
 
 def test_one_of_several_writers_wins(store):
-    with ThreadPoolExecutor(4) as pool:
+    # SeaweedFS lets them take turns, and a turn can take 20 s. The last must not reach its timeout.
+    writers = 2 if store.is_remote else 4
+    with ThreadPoolExecutor(writers) as pool:
         for name in ("t/1", "t/2", "t/3"):
-            won = list(pool.map(store.create, [name] * 4, [b"0", b"1", b"2", b"3"]))
+            won = list(pool.map(store.create, [name] * writers, [b"0", b"1", b"2", b"3"]))
             assert won.count(True) == 1
             assert store.read(name) == b"%d" % won.index(True)
 
