@@ -28,6 +28,7 @@ LEASES = 100
 FIRST_LEASE = 0x694D_8F3C_0000_0000
 
 PUT = "/etcdserverpb.KV/Put"
+TXN = "/etcdserverpb.KV/Txn"
 RANGE = "/etcdserverpb.KV/Range"
 
 
@@ -59,7 +60,12 @@ class Loads:
 
     def txn(self) -> int:
         """Txns as Kubernetes updates an object: compare, then put, else read."""
-        return self._calls("/etcdserverpb.KV/Txn", self._txn)
+        return self._calls(TXN, self._txn)
+
+    def delete(self) -> int:
+        """Txns as Kubernetes deletes an object: compare, then delete, else read. No load may follow."""
+        keys = map(_key, self._random.sample(range(KEYS), CALLS))
+        return self._calls(TXN, lambda _: _guarded_delete(next(keys)))
 
     def get(self) -> int:
         """Linearizable reads of one key."""
@@ -119,12 +125,17 @@ class Loads:
         return pb.PutRequest(key=key, value=self._random.randbytes(self._random.randint(*VALUE_BYTES)))
 
     def _txn(self, key: bytes) -> pb.TxnRequest:
-        exists = pb.Compare(key=key, target=pb.Compare.MOD, result=pb.Compare.GREATER, mod_revision=1)
-        return pb.TxnRequest(
-            compare=[exists],
-            success=[pb.RequestOp(request_put=self._put(key))],
-            failure=[pb.RequestOp(request_range=pb.RangeRequest(key=key))],
-        )
+        return _guarded(key, pb.RequestOp(request_put=self._put(key)))
+
+
+def _guarded_delete(key: bytes) -> pb.TxnRequest:
+    return _guarded(key, pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key)))
+
+
+def _guarded(key: bytes, write: pb.RequestOp) -> pb.TxnRequest:
+    exists = pb.Compare(key=key, target=pb.Compare.MOD, result=pb.Compare.GREATER, mod_revision=1)
+    read = pb.RequestOp(request_range=pb.RangeRequest(key=key))
+    return pb.TxnRequest(compare=[exists], success=[write], failure=[read])
 
 
 def _key(number: int) -> bytes:

@@ -122,6 +122,7 @@ def alone(directory: Path, python: str) -> Iterator[Case]:
         yield from members.cases(
             "alone", loads.put, loads.txn, loads.single_put, loads.get, loads.page, loads.event, loads.renewal
         )
+        yield from members.cases("alone", loads.delete)
 
 
 def secured(directory: Path, python: str) -> Iterator[Case]:
@@ -141,7 +142,7 @@ def secured(directory: Path, python: str) -> Iterator[Case]:
             root.call(f"/etcdserverpb.Auth/{method}", [request])
         loads = members.loads(tls_port, authority.trust(authority.client("app"), ["h2"]))
         yield from members.cases(
-            "secured", loads.put, loads.txn, loads.get, loads.page, loads.event, loads.renewal
+            "secured", loads.put, loads.txn, loads.get, loads.page, loads.event, loads.renewal, loads.delete
         )
 
 
@@ -170,6 +171,7 @@ def three(directory: Path, python: str) -> Iterator[Case]:
         yield from members.cases(
             "forwarding", here.put, here.txn, here.get, here.renewal, here.page, here.event
         )
+        yield from members.cases("follower", there.delete)
 
 
 SETTINGS = {"alone": alone, "secured": secured, "three": three}

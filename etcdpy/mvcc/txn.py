@@ -13,6 +13,7 @@ from etcdpy.mvcc.key_index import (
     TOMBSTONE_BYTES,
     KeyMeta,
     decode_live_entry,
+    decode_meta,
     depth_of,
     encode_entry,
     is_attached,
@@ -44,7 +45,18 @@ _SPAN_EVENTS: Final = 256
 class WriteTxn:
     """An open write transaction. `Store.begin` creates it, `end` closes it, and there is one at a time."""
 
-    __slots__ = ("_backend", "_changes", "_events", "_main", "_metrics", "_operations", "_spans", "_store")
+    __slots__ = (
+        "_backend",
+        "_changes",
+        "_events",
+        "_found_entry",
+        "_found_key",
+        "_main",
+        "_metrics",
+        "_operations",
+        "_spans",
+        "_store",
+    )
 
     def __init__(self, store: "Store") -> None:
         self._store = store
@@ -55,6 +67,9 @@ class WriteTxn:
         self._changes = 0
         self._metrics = store.metrics
         self._operations = 0
+        # See `current_before_write`. Valid until the first change.
+        self._found_key = b""
+        self._found_entry: bytes | None = None
 
     @property
     def revision(self) -> int:
@@ -105,6 +120,17 @@ class WriteTxn:
         self._operations += 1
         return self._store.current(key)
 
+    def current_before_write(self, key: bytes) -> KeyMeta | None:
+        """As `current`, and keep the index entry, so that the first write need not look it up again.
+
+        Only for a transaction that is not interrupted: a compaction may remove the entry of a deleted key.
+        """
+        self._operations += 1
+        self._metrics.ranges += 1
+        self._found_key = key
+        self._found_entry = entry = self._backend.get(_INDEX, key)
+        return None if entry is None or len(entry) == TOMBSTONE_BYTES else decode_meta(entry)
+
     def get(self, key: bytes) -> bytes | None:
         self._operations += 1
         return self._store.get(key)
@@ -124,7 +150,8 @@ class WriteTxn:
         revision = encode_revision(main, self._changes)
         create_revision, version, lease_before, depth = main, 0, 0, 0
         previous = None
-        entry = backend.get(_INDEX, key)
+        is_found = key == self._found_key and not self._changes
+        entry = self._found_entry if is_found else backend.get(_INDEX, key)
         if entry is not None:
             if len(entry) == TOMBSTONE_BYTES:
                 depth = depth_of(backend, entry)
@@ -141,6 +168,17 @@ class WriteTxn:
             move_attachment(backend, key, lease_before, lease)
         self._changes += 1
         self._events.append(Event(PUT, key, data, main, previous is None, lease, previous))
+
+    def delete_key(self, key: bytes) -> bool:
+        """Delete one key, and return whether it was live. Equals `delete_range(key)`, but is faster."""
+        self._metrics.deletes += 1
+        self._operations += 1
+        is_found = key == self._found_key and not self._changes
+        entry = self._found_entry if is_found else self._backend.get(_INDEX, key)
+        if entry is None or len(entry) == TOMBSTONE_BYTES:
+            return False
+        self._delete(key, entry)
+        return True
 
     def delete_range(self, key: bytes, range_end: bytes = b"") -> int:
         """Delete the live keys of the range in key order and return their number."""

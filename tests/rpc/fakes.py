@@ -22,7 +22,14 @@ from etcdpy.mvcc.watch import WatchHub
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.rpc.grpc.call import Call
-from etcdpy.server.apply.fast_requests import SimplePut, SimpleTxn, fast_apply_put, fast_apply_txn
+from etcdpy.server.apply.fast_requests import (
+    SimpleDelete,
+    SimplePut,
+    SimpleTxn,
+    fast_apply_delete,
+    fast_apply_put,
+    fast_apply_txn,
+)
 from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.requests import decode_body
 from etcdpy.server.apply.txn import apply_put
@@ -328,8 +335,8 @@ class FakeMember:
     def _execute(self, kind: str, message: Any) -> Any:
         store, lessor = self.state.store, self.state.lessor
         writes: dict[str, Any] = {"put": apply_put, "delete_range": apply_delete_range, "txn": apply_txn}
-        if isinstance(message, SimplePut | SimpleTxn):
-            writes = {"put": fast_apply_put, "txn": fast_apply_txn}
+        if isinstance(message, SimplePut | SimpleDelete | SimpleTxn):
+            writes = {"put": fast_apply_put, "delete_range": fast_apply_delete, "txn": fast_apply_txn}
         if kind in writes:
             txn = store.begin()
             try:

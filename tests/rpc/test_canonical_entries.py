@@ -13,7 +13,7 @@ from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
 from etcdpy.proxy.grpc.namespace import Namespace
 from etcdpy.rpc.grpc.request_decoding import REWRITTEN_FIELDS_MAX, decode_request
 from etcdpy.rpc.services import Health, make_router
-from etcdpy.server.apply.fast_requests import fast_decode_put, fast_decode_txn
+from etcdpy.server.apply.fast_requests import fast_decode_delete, fast_decode_put, fast_decode_txn
 from etcdpy.server.apply.repeated_logins import repeat_login
 from etcdpy.server.apply.request_checks import TXN_LEVELS_MAX
 from etcdpy.server.apply.requests import encode_request, kind_of
@@ -160,9 +160,11 @@ def test_repeated_logins_are_canonical():
 
 def test_the_fast_path_accepts_only_the_canonical_form(seed):
     names = "compare success failure request_put request_range key value lease result target version"
+    names += " request_delete_range"
     encoder, accepted = UnusualEncoder(seed, only=names.split()), Counter()
     for path, decode, message_type in (
         (PUT, fast_decode_put, pb.PutRequest),
+        (DELETE, fast_decode_delete, pb.DeleteRangeRequest),
         (TXN, fast_decode_txn, pb.TxnRequest),
     ):
         for _ in range(2000):
@@ -170,7 +172,7 @@ def test_the_fast_path_accepts_only_the_canonical_form(seed):
             if decode(data) is not None:
                 accepted[path] += 1
                 assert is_canonical(message_type, data), data.hex()
-    assert min(accepted[PUT], accepted[TXN]) > 20
+    assert min(accepted[PUT], accepted[DELETE], accepted[TXN]) > 20
 
 
 @pytest.mark.parametrize(
@@ -184,6 +186,9 @@ def test_the_fast_path_accepts_only_the_canonical_form(seed):
         "0a08 1003 1a0161 3a8000 1205 1203 0a0161",
         "0a8700 1002 1a0161 3000 1205 1203 0a0161",
         "1206 128300 0a0161",
+        "1206 1a04 0a810061",
+        "1207 1a05 0a0161 1200",  # an empty range_end
+        "1207 1a05 0a0161 1800",  # prev_kv is false
         "1207 1205 0a0161 1200",
         "1205 1203 0a0161 1a06 0a04 0a810061",
         "1a05 0a03 0a0161 1205 1203 0a0161",

@@ -1,4 +1,4 @@
-"""The fast path for Puts and Txns decodes and executes requests like the general path."""
+"""The fast path for Puts, deletes and Txns decodes and executes requests like the general path."""
 
 from __future__ import annotations
 
@@ -16,10 +16,12 @@ from etcdpy.mvcc import Store
 from etcdpy.proto.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 from etcdpy.server.apply.fast_requests import (
     COMPARES_MAX,
+    SimpleDelete,
     SimplePut,
     SimpleTxn,
     fast_apply_put,
     fast_apply_txn,
+    fast_decode_delete,
     fast_decode_put,
     fast_decode_txn,
 )
@@ -47,6 +49,11 @@ def puts(draw: st.DrawFn) -> PutRequest:
     return request
 
 
+def deletes() -> st.SearchStrategy[DeleteRangeRequest]:
+    others = st.sampled_from([{}, {}, {}, {"prev_kv": True}, {"range_end": b"z"}])
+    return st.builds(lambda key, fields: DeleteRangeRequest(key=key, **fields), KEYS, others)
+
+
 @st.composite
 def compares(draw: st.DrawFn) -> Compare:
     compare = Compare(key=draw(KEYS), result=draw(st.integers(0, 3)), target=draw(st.integers(0, 4)))
@@ -69,7 +76,7 @@ def operations(draw: st.DrawFn) -> RequestOp:
             read.range_end = b"z"
         return RequestOp(request_range=read)
     if kind == 4:
-        return RequestOp(request_delete_range=DeleteRangeRequest(key=draw(KEYS)))
+        return RequestOp(request_delete_range=draw(deletes()))
     return draw(st.sampled_from([RequestOp(), RequestOp(request_txn=TxnRequest())]))
 
 
@@ -93,9 +100,24 @@ def test_put_is_decoded_as_by_protobuf(request: PutRequest) -> None:
         assert as_message(simple) == request
 
 
+@given(deletes())
+def test_delete_is_decoded_as_by_protobuf(request: DeleteRangeRequest) -> None:
+    data = request.SerializeToString()
+    simple = fast_decode_delete(data)
+    if request.prev_kv or request.range_end or not request.key:
+        assert simple is None
+    else:
+        assert as_message(simple) == request
+        assert fast_decode_delete(data[:-1]) is None
+
+
 @given(st.binary(max_size=40) | st.builds(lambda m: m.SerializeToString()[:-1], txns()))
 def test_malformed_request_is_decoded_as_by_protobuf_or_refused(data: bytes) -> None:
-    for read, message in ((fast_decode_put, PutRequest), (fast_decode_txn, TxnRequest)):
+    for read, message in (
+        (fast_decode_put, PutRequest),
+        (fast_decode_delete, DeleteRangeRequest),
+        (fast_decode_txn, TxnRequest),
+    ):
         simple: Any = read(data)  # type: ignore[operator]
         if simple is not None:
             assert as_message(simple) == without_empty_unions(message.FromString(data))
@@ -211,3 +233,15 @@ def test_guarded_update_takes_the_fast_path() -> None:
     assert (simple.success.lease, len(simple.success.value), simple.failure) == (2**62, 5000, b"k")
     assert simple.compares[0].number == 7
     assert as_message(simple) == update
+
+
+def test_guarded_delete_takes_the_fast_path() -> None:
+    request = TxnRequest(
+        compare=[Compare(key=b"k", target=Compare.MOD, result=Compare.EQUAL, mod_revision=7)],
+        success=[RequestOp(request_delete_range=DeleteRangeRequest(key=b"k"))],
+        failure=[RequestOp(request_range=RangeRequest(key=b"k"))],
+    )
+    simple = fast_decode_txn(request.SerializeToString())
+    assert simple is not None
+    assert isinstance(simple.success, SimpleDelete)
+    assert as_message(simple) == request

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from etcdpy.auth import NO_USER, AuthInfo
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
-from etcdpy.server.apply.fast_requests import SimplePut, SimpleTxn
+from etcdpy.server.apply.fast_requests import SimpleDelete, SimplePut, SimpleTxn
 from etcdpy.server.apply.lenient_decoder import decode_lenient
 from etcdpy.server.apply.requests import decode_entry, encode_request
 from etcdpy.wire.protobuf import encode_varint
@@ -92,7 +92,7 @@ def test_entry_is_decoded_as_by_protobuf(data: bytes) -> None:
     assert decoded is not None
     kind, request, info = decoded
     assert kind == expected
-    message = as_message(request) if isinstance(request, SimplePut | SimpleTxn) else request
+    message = as_message(request) if isinstance(request, SimplePut | SimpleDelete | SimpleTxn) else request
     assert without_empty_unions(message) == without_empty_unions(getattr(internal, kind))
     assert info == AuthInfo(internal.header.username, internal.header.auth_revision)
 

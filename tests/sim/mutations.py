@@ -16,6 +16,7 @@ from etcdpy.lease import Lessor
 from etcdpy.lease.stalls import Stalls
 from etcdpy.mvcc import Store
 from etcdpy.mvcc.watch import WatchHub
+from etcdpy.proto.rpc_pb2 import DeleteRangeRequest
 from etcdpy.raft import election, leader
 from etcdpy.raft.log import Log
 from etcdpy.raft.messages import EntryType, HardState, Message, MessageType, ReadState, Role
@@ -267,7 +268,7 @@ def flush_half_an_entry() -> Any:
 
 def _decode_without_end(data: bytes) -> Any:
     decoded = decode_entry(data)
-    if decoded is not None and decoded[0] == "delete_range":
+    if decoded is not None and isinstance(decoded[1], DeleteRangeRequest):
         decoded[1].range_end = b""
     return decoded
 

@@ -3,8 +3,16 @@ of the fast path into messages."""
 
 from __future__ import annotations
 
-from etcdpy.proto.rpc_pb2 import Compare, DeleteRangeResponse, PutRequest, RangeRequest, RequestOp, TxnRequest
-from etcdpy.server.apply.fast_requests import SimplePut
+from etcdpy.proto.rpc_pb2 import (
+    Compare,
+    DeleteRangeRequest,
+    DeleteRangeResponse,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    TxnRequest,
+)
+from etcdpy.server.apply.fast_requests import SimpleDelete, SimplePut
 from etcdpy.server.apply.steps import run_to_end
 from etcdpy.server.apply.txn import delete_steps, plan_steps, write_steps
 
@@ -24,9 +32,11 @@ def apply_txn(writer, lessor, request, *, needs_response=True):
 
 
 def as_message(simple):
-    """Return the message for a SimplePut or SimpleTxn, in the form of `without_empty_unions`."""
+    """Return the message for a request of the fast path, in the form of `without_empty_unions`."""
     if isinstance(simple, SimplePut):
         return PutRequest(key=simple.key, value=simple.value, lease=simple.lease)
+    if isinstance(simple, SimpleDelete):
+        return DeleteRangeRequest(key=simple.key)
     compares = [Compare(key=one.key, target=one.target, result=one.result) for one in simple.compares]
     for compare, one in zip(compares, simple.compares, strict=True):
         if operand := one.value or one.number:
@@ -37,6 +47,8 @@ def as_message(simple):
 def _as_side(operation):
     if isinstance(operation, SimplePut):
         return [RequestOp(request_put=as_message(operation))]
+    if isinstance(operation, SimpleDelete):
+        return [RequestOp(request_delete_range=as_message(operation))]
     return [] if operation is None else [RequestOp(request_range=RangeRequest(key=operation))]
 
 

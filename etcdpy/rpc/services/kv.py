@@ -25,7 +25,12 @@ from etcdpy.rpc.services.long_range import LongRange
 from etcdpy.rpc.services.paged_reads import ResponseMemory, send_txn_response
 from etcdpy.rpc.services.range_compare_txn import RangeCompareTxn
 from etcdpy.rpc.services.range_stream import RangeStream
-from etcdpy.server.apply.fast_requests import COMPARES_MAX, fast_decode_put, fast_decode_txn
+from etcdpy.server.apply.fast_requests import (
+    COMPARES_MAX,
+    fast_decode_delete,
+    fast_decode_put,
+    fast_decode_txn,
+)
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse, OpenRange
 from etcdpy.server.apply.request_checks import (
     check_delete,
@@ -83,6 +88,9 @@ class KV(Service):
 
     def delete_range(self, call: Call, data: bytes) -> None:
         """Delete a key or a range of keys."""
+        if fast_decode_delete(data) is not None:
+            self.propose_canonical(call, "delete_range", data)
+            return
         request = decode_request(DeleteRangeRequest, data)
         check_delete(request)
         if request.range_end:

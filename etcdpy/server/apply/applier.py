@@ -10,13 +10,21 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.auth import AuthError
+from etcdpy.backend.errors import damaged
 from etcdpy.cluster.version import Version
 from etcdpy.lease import LeaseError
-from etcdpy.mvcc import Compacted, MvccError
+from etcdpy.mvcc import Compacted, CorruptStore, MvccError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply import txn as txns
 from etcdpy.server.apply.alarms import CORRUPT, NOSPACE
-from etcdpy.server.apply.fast_requests import SimplePut, SimpleTxn, fast_apply_put, fast_apply_txn
+from etcdpy.server.apply.fast_requests import (
+    SimpleDelete,
+    SimplePut,
+    SimpleTxn,
+    fast_apply_delete,
+    fast_apply_put,
+    fast_apply_txn,
+)
 from etcdpy.server.apply.old_requests import EXTENSION
 from etcdpy.server.apply.request_kinds import RequestKind
 from etcdpy.server.apply.stepped_write import SteppedWrite
@@ -204,8 +212,15 @@ class Applier:
         finally:
             self._end(txn)
 
-    def _delete_range(self, request: pb.DeleteRangeRequest) -> None:
-        self._begin_steps().delete_range(request, needs_response=self._needs_response)
+    def _delete_range(self, request: pb.DeleteRangeRequest | SimpleDelete) -> Response | None:
+        if not isinstance(request, SimpleDelete):
+            self._begin_steps().delete_range(request, needs_response=self._needs_response)
+            return None
+        txn = self._store.begin()
+        try:
+            return fast_apply_delete(txn, self._lessor, request)
+        finally:
+            self._end(txn)
 
     def _txn(self, request: pb.TxnRequest | SimpleTxn) -> Response | None:
         if not isinstance(request, SimpleTxn):
@@ -213,7 +228,10 @@ class Applier:
             return None
         txn = self._store.begin()
         try:
-            return fast_apply_txn(txn, self._lessor, request)
+            return fast_apply_txn(txn, self._lessor, request, self._needs_response)
+        except CorruptStore as error:
+            # No refusal: the other members have the record, and may write.
+            raise damaged(self._store.backend.path, str(error)) from error
         finally:
             self._end(txn)
 
@@ -283,7 +301,9 @@ class Applier:
 
 def _has_put(request: pb.TxnRequest | SimpleTxn) -> bool:
     """Whether any branch of a Txn or of a nested one puts a key."""
-    return isinstance(request, SimpleTxn) or any(
+    if isinstance(request, SimpleTxn):
+        return isinstance(request.success, SimplePut) or isinstance(request.failure, SimplePut)
+    return any(
         operation.HasField("request_put")
         for txn in txns.nested_txns(request)
         for side in (txn.success, txn.failure)

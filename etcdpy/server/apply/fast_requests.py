@@ -1,10 +1,12 @@
-"""Fast path for the most frequent Puts and Txns: decodes and applies them without protobuf messages.
+"""Fast path for the most frequent writes: decodes and applies them without protobuf messages.
 
 A protobuf message costs a call for each field that is read, some forty for a Txn that guards one write. The
 fast path covers
 
 - a Put that sets a key, a value and perhaps a lease,
-- a Txn with up to `COMPARES_MAX` compares of single keys that puts or reads at most one key on each branch.
+- a DeleteRange of one key, without its previous value,
+- a Txn with up to `COMPARES_MAX` compares of single keys, and on each branch at most one such write or a read
+  of one key.
 
 The decoders return None for all other requests, malformed ones included. The general path, which has to give
 the same results, is the message's own decoder, then `request_checks`, then `server.apply.txn`;
@@ -58,6 +60,7 @@ _COMPARE_NUMBERS: Final = {
 
 _SUCCEEDED: Final = b"\x10\x01"  # TxnResponse.succeeded = 2
 _ONE_KEY: Final = b"\x20\x01"  # RangeResponse.count = 4
+_ONE_DELETED: Final = b"\x10\x01"  # DeleteRangeResponse.deleted = 2
 
 
 class SimplePut:
@@ -69,6 +72,19 @@ class SimplePut:
         self.key = key
         self.value = value
         self.lease = lease
+
+
+class SimpleDelete:
+    """A DeleteRangeRequest that has only a key."""
+
+    __slots__ = ("key",)
+
+    def __init__(self, key: bytes) -> None:
+        self.key = key
+
+
+# An operation of a Txn: a write, or the key to read.
+SimpleOperation = SimplePut | SimpleDelete | bytes
 
 
 class SimpleCompare:
@@ -85,18 +101,15 @@ class SimpleCompare:
 
 
 class SimpleTxn:
-    """A TxnRequest whose branches have at most one operation each: a put, or the key to read.
-
-    At least one of them is a put.
-    """
+    """A TxnRequest whose branches have at most one operation each. At least one of them is a write."""
 
     __slots__ = ("compares", "failure", "success")
 
     def __init__(
         self,
         compares: list[SimpleCompare],
-        success: SimplePut | bytes | None,
-        failure: SimplePut | bytes | None,
+        success: SimpleOperation | None,
+        failure: SimpleOperation | None,
     ) -> None:
         self.compares = compares
         self.success = success
@@ -116,6 +129,7 @@ class EncodedResponse:
 
 
 _EMPTY_RESPONSE: Final = EncodedResponse(b"")
+_DELETED_RESPONSE: Final = EncodedResponse(_ONE_DELETED)
 
 
 class _NotSimple(ValueError):
@@ -155,11 +169,20 @@ def fast_decode_put(data: bytes) -> SimplePut | None:
     return SimplePut(key, value, lease) if key else None
 
 
+def fast_decode_delete(data: bytes) -> SimpleDelete | None:
+    """Decode a serialized DeleteRangeRequest, or return None if it needs the general path."""
+    try:
+        key = _decode_only_key(data, 0, len(data))
+    except (ValueError, IndexError):
+        return None
+    return SimpleDelete(key) if key else None
+
+
 def fast_decode_txn(data: bytes) -> SimpleTxn | None:
     """Decode a serialized TxnRequest, or return None if it needs the general path."""
     compares: list[SimpleCompare] = []
-    success: SimplePut | bytes | None = None
-    failure: SimplePut | bytes | None = None
+    success: SimpleOperation | None = None
+    failure: SimpleOperation | None = None
     position, end = 0, len(data)
     try:
         while position < end:
@@ -175,13 +198,13 @@ def fast_decode_txn(data: bytes) -> SimpleTxn | None:
                 return None
     except (ValueError, IndexError):
         return None
-    if isinstance(success, SimplePut) or isinstance(failure, SimplePut):
-        return SimpleTxn(compares, success, failure)
-    return None  # A Txn that only reads is not written to the log.
+    if (success is None or isinstance(success, bytes)) and (failure is None or isinstance(failure, bytes)):
+        return None  # A Txn that only reads is not written to the log.
+    return SimpleTxn(compares, success, failure)
 
 
-def _decode_operation(data: bytes, start: int, end: int) -> SimplePut | bytes:
-    """Decode a RequestOp that puts one key or reads one."""
+def _decode_operation(data: bytes, start: int, end: int) -> SimpleOperation:
+    """Decode a RequestOp that puts, deletes or reads one key."""
     if start == end:
         raise _NotSimple
     tag = data[start]
@@ -193,10 +216,18 @@ def _decode_operation(data: bytes, start: int, end: int) -> SimplePut | bytes:
         if put is None:
             raise _NotSimple
         return put
+    key = _decode_only_key(data, start, end)
+    if key and tag == _BYTES_1:
+        return key
+    if key and tag == _BYTES_3:
+        return SimpleDelete(key)
+    raise _NotSimple
+
+
+def _decode_only_key(data: bytes, start: int, end: int) -> bytes:
+    """Return the key of a RangeRequest or DeleteRangeRequest, b"" if it has none or also other fields."""
     key_start, key_end = _shortest_bounds(data, start + 1, end)
-    if tag != _BYTES_1 or data[start] != _BYTES_1 or key_start == key_end or key_end != end:
-        raise _NotSimple
-    return data[key_start:end]
+    return data[key_start:end] if data[start] == _BYTES_1 and key_end == end else b""
 
 
 def _decode_compare(data: bytes, start: int, end: int) -> SimpleCompare:
@@ -252,8 +283,19 @@ def fast_apply_put(txn: WriteTxn, lessor: Lessor, put: SimplePut) -> EncodedResp
     return _EMPTY_RESPONSE
 
 
-def fast_apply_txn(txn: WriteTxn, lessor: Lessor, request: SimpleTxn) -> EncodedResponse:
-    """Execute a Txn.
+def fast_apply_delete(txn: WriteTxn, lessor: Lessor, delete: SimpleDelete) -> EncodedResponse:
+    """Execute a DeleteRange."""
+    if not txn.delete_key(delete.key):
+        return _EMPTY_RESPONSE
+    if lessor.lease_by_key:
+        lessor.move_key(delete.key, 0)
+    return _DELETED_RESPONSE
+
+
+def fast_apply_txn(
+    txn: WriteTxn, lessor: Lessor, request: SimpleTxn, needs_response: bool = True
+) -> EncodedResponse:
+    """Execute a Txn. Unless `needs_response`, it only compares and writes, and its response is empty.
 
     Raises:
         LeaseNotFound: before anything has been written.
@@ -265,15 +307,23 @@ def fast_apply_txn(txn: WriteTxn, lessor: Lessor, request: SimpleTxn) -> Encoded
             break
     txn.finish_checks()
     operation = request.success if succeeded else request.failure
+    written = _EMPTY_RESPONSE
+    if isinstance(operation, SimplePut):
+        fast_apply_put(txn, lessor, operation)
+    elif isinstance(operation, SimpleDelete):
+        written = fast_apply_delete(txn, lessor, operation)
+    if not needs_response:
+        return _EMPTY_RESPONSE
     outcome = _SUCCEEDED if succeeded else b""
     if operation is None:
         return EncodedResponse(outcome)
+    response = _encode_header(txn)
     if isinstance(operation, SimplePut):
-        fast_apply_put(txn, lessor, operation)
-        response = encode_field(b"\x12", _encode_header(txn))  # ResponseOp.response_put = 2
+        response = encode_field(b"\x12", response)  # ResponseOp.response_put = 2
+    elif isinstance(operation, SimpleDelete):
+        response = encode_field(b"\x1a", response + written.SerializeToString())  # response_delete_range = 3
     else:
         kv = txn.get(operation)
-        response = _encode_header(txn)
         if kv is not None:
             response = b"%b%b%b" % (response, encode_field(b"\x12", kv), _ONE_KEY)
         response = encode_field(b"\x0a", response)  # ResponseOp.response_range = 1
@@ -288,7 +338,7 @@ def _compare_holds(txn: WriteTxn, compare: SimpleCompare) -> bool:
             return False  # A missing key has no value, so not even NOT_EQUAL holds.
         value = KeyValue.FromString(data).value
         return comparison_holds(compare.result, (value > compare.value) - (value < compare.value))
-    meta = txn.current(compare.key)
+    meta = txn.current_before_write(compare.key)
     number = 0
     if meta is not None:
         if target == TARGET_VERSION:

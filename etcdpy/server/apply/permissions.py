@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.auth import AuthError
-from etcdpy.server.apply.fast_requests import SimplePut, SimpleTxn
+from etcdpy.server.apply.fast_requests import SimpleDelete, SimplePut, SimpleTxn
 from etcdpy.server.apply.txn import nested_txns
 
 if TYPE_CHECKING:
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from etcdpy.lease import Lessor
     from etcdpy.mvcc import Store
     from etcdpy.proto import rpc_pb2 as pb
+    from etcdpy.server.apply.fast_requests import SimpleOperation
 
 # The keys of a larger lease are read in pages of this size.
 LEASE_PAGE_KEYS: Final = 8
@@ -55,12 +56,14 @@ class PermissionChecks:
             self._check_operations(info, txn.success, checked_leases)
             self._check_operations(info, txn.failure, checked_leases)
 
-    def _check_simple(self, info: AuthInfo, operation: SimplePut | bytes | None) -> None:
-        """Check a put of the fast path, or the key that it reads."""
+    def _check_simple(self, info: AuthInfo, operation: SimpleOperation | None) -> None:
+        """Check a write of the fast path, or the key that it reads."""
         if isinstance(operation, SimplePut):
             self._auth.check_write(info, operation.key)
             if operation.lease:
                 self.check_lease(info, operation.lease)
+        elif isinstance(operation, SimpleDelete):
+            self._auth.check_write(info, operation.key)
         elif operation is not None:
             self._auth.check_read(info, operation)
 
@@ -121,8 +124,11 @@ class PermissionChecks:
         if request.prev_kv:
             self._auth.check_read(info, request.key)
 
-    def check_delete(self, info: AuthInfo, request: pb.DeleteRangeRequest) -> None:
+    def check_delete(self, info: AuthInfo, request: pb.DeleteRangeRequest | SimpleDelete) -> None:
         """Check the range, and the previous values if they are requested."""
+        if isinstance(request, SimpleDelete):
+            self._check_simple(info, request)
+            return
         self._auth.check_write(info, request.key, request.range_end)
         if request.prev_kv:
             self._auth.check_read(info, request.key, request.range_end)

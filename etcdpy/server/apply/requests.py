@@ -19,7 +19,7 @@ from etcdpy.auth import NO_USER, AuthInfo
 from etcdpy.proto.names import decode_name, encode_name
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
 from etcdpy.server.apply import old_requests
-from etcdpy.server.apply.fast_requests import fast_decode_put, fast_decode_txn
+from etcdpy.server.apply.fast_requests import fast_decode_delete, fast_decode_put, fast_decode_txn
 from etcdpy.server.apply.lenient_decoder import decode_lenient
 from etcdpy.wire.protobuf import decode_varint, encode_varint, field_bounds
 
@@ -89,13 +89,19 @@ def decode_entry(data: bytes) -> tuple[str, Any, AuthInfo] | None:
 
 
 def decode_body(kind: str, data: bytes) -> Any:
-    """Decode a serialized request into a `SimplePut` or `SimpleTxn` if possible, otherwise into a message.
+    """Decode a serialized request for the fast path (`fast_requests`) if possible, otherwise into a message.
 
     Raises:
         DecodeError: protobuf refuses the bytes.
     """
-    simple = fast_decode_put(data) if kind == "put" else fast_decode_txn(data) if kind == "txn" else None
-    return simple or REQUEST_TYPES[kind].FromString(data)
+    simple: object = None
+    if kind == "put":
+        simple = fast_decode_put(data)
+    elif kind == "txn":
+        simple = fast_decode_txn(data)
+    elif kind == "delete_range":
+        simple = fast_decode_delete(data)
+    return REQUEST_TYPES[kind].FromString(data) if simple is None else simple
 
 
 def kind_of(data: bytes) -> str:
