@@ -14,6 +14,8 @@ _INDEX: Final = Bucket.INDEX.value
 
 # etcd's range_end for all keys from `key` on.
 OPEN_END: Final = b"\x00"
+# A page is read whole even if the range ends in it. So a scan of unknown length begins with small ones.
+SMALL_PAGES: Final = 4
 
 
 def range_bound(key: bytes, range_end: bytes) -> bytes | None:
@@ -42,6 +44,7 @@ class IndexScan:
         "_entries",
         "_keys",
         "_page_rows",
+        "_small_pages",
         "_with_keys",
         "position",
         "rows",
@@ -61,6 +64,7 @@ class IndexScan:
         self._end = end
         self._with_keys = with_keys
         self._page_rows = first_rows or PIECE_ROWS_MIN
+        self._small_pages = 0 if first_rows else SMALL_PAGES
         # The rest of a page whose links have not been followed yet.
         self._keys: list[bytes] = []
         self._entries: list[bytes] = []
@@ -85,7 +89,9 @@ class IndexScan:
         self.rows = 0
         if not self._entries:
             keys, entries = self._read_page(min(self._page_rows, rows_max))
-            self._page_rows = min(4 * self._page_rows, max(self._page_rows, rows_max))
+            self._small_pages -= 1
+            if self._small_pages <= 0:
+                self._page_rows = min(4 * self._page_rows, max(self._page_rows, rows_max))
             if now == self._before or not entries or max(entries) < self._before:
                 return _without_tombstones(keys, entries)
             self._keys, self._entries = keys, entries

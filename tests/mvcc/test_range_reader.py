@@ -269,6 +269,15 @@ def test_step_reads_few_large_values(store: Store, target: str) -> None:
     assert len(kvs) == 6
 
 
+def test_range_may_end_in_any_page(disk: Disk) -> None:
+    store = Store(disk.backend)
+    write(store, range(600))
+    disk.backend.flush_sync()
+    for keys in (63, 64, 65, 255, 256, 257, 512, 513):
+        found = store.range(b"0000", b"%04d" % keys).kvs
+        assert [int(KeyValue.FromString(kv).key) for kv in found] == list(range(keys))
+
+
 def test_staged_writes_are_seen_only_by_their_transaction(disk: Disk) -> None:
     store = Store(disk.backend, segment_keys_max=4, rows_max=3)
     write(store, range(30))

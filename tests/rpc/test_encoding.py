@@ -13,8 +13,13 @@ from etcdpy.proto.rpc_pb2 import (
     RangeStreamResponse,
     ResponseHeader,
 )
-from etcdpy.rpc.grpc.response_encoding import HeaderEncoder, encode_range, single_key
-from etcdpy.wire.protobuf import encode_field
+from etcdpy.rpc.grpc.response_encoding import (
+    HeaderEncoder,
+    encode_range,
+    encode_stream_chunk,
+    range_tail,
+    single_key,
+)
 from tests.support.groups import examples
 
 ids = st.integers(0, (1 << 64) - 1)
@@ -42,12 +47,19 @@ def test_encoded_header_equals_protobuf(cluster_id: int, member_id: int, revisio
 @given(kvs=st.lists(key_values, max_size=4), count=revisions, more=st.booleans())
 def test_encoded_range_equals_protobuf(kvs: list[KeyValue], count: int, more: bool) -> None:
     header = HeaderEncoder(1, 2).encode(3, 4)
-    body = encode_range(header, [kv.SerializeToString() for kv in kvs], count, more)
+    encoded = [kv.SerializeToString() for kv in kvs]
+    body = encode_range(header, encoded, count, more)
     response = RangeResponse(kvs=kvs, count=count, more=more)
     response.header.MergeFrom(ResponseHeader(cluster_id=1, member_id=2, revision=3, raft_term=4))
     assert body == response.SerializeToString()
-    wrapped = RangeStreamResponse(range_response=response)
-    assert encode_field(b"\x0a", body) == wrapped.SerializeToString()
+    chunk = encode_stream_chunk(header, encoded, range_tail(count, more))
+    assert b"".join(chunk) == RangeStreamResponse(range_response=response).SerializeToString()
+
+
+def test_stream_chunk_copies_only_small_key_values() -> None:
+    large = b"v" * 3000
+    assert sum(part is large for part in encode_stream_chunk(b"", [large] * 3, b"")) == 3
+    assert len(encode_stream_chunk(b"", [b"v" * 100] * 3, b"")) == 1
 
 
 @settings(derandomize=True, max_examples=examples(200), deadline=None)

@@ -210,6 +210,15 @@ def test_merged_range_stream_equals_range(options: dict[str, int]) -> None:
 
 
 @run_async
+async def test_merged_range_stream_of_large_values_equals_range() -> None:
+    member = FakeMember()
+    write_keys(member, 100, 3000)
+    async with serving_member(member) as client:
+        whole = await client.send(RANGE, all_keys(), pb.RangeResponse)
+        assert merge(await client.stream(RANGE_STREAM, all_keys())) == whole
+
+
+@run_async
 async def test_only_the_last_message_has_header_count_and_more() -> None:
     member = FakeMember()
     write_keys(member, 100)

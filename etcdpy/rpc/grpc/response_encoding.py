@@ -19,6 +19,7 @@ _TAG_CLUSTER_ID: Final = b"\x08"
 _TAG_MEMBER_ID: Final = b"\x10"
 _TAG_REVISION: Final = b"\x18"
 _TAG_RAFT_TERM: Final = b"\x20"
+_TAG_RANGE_RESPONSE: Final = b"\x0a"  # in a RangeStreamResponse
 
 
 class HeaderEncoder:
@@ -59,6 +60,8 @@ _CACHED_SIZE_MAX: Final = 1 << 14
 LIST_BYTES_MIN: Final = 1 << 16
 # Less than this is cheaper to join than to queue in parts.
 JOINED_BYTES_MAX: Final = 1 << 18
+# Copying a key-value of this size costs more than queueing it as a part of its own.
+PART_BYTES_MIN: Final = 1024
 
 
 def encode_range(header: bytes, kvs: list[bytes], count: int, more: bool) -> bytes:
@@ -109,6 +112,16 @@ def encode_kvs(kvs: list[bytes]) -> list[bytes]:
     """Encode key-values as fields of a RangeResponse. Large ones are not copied."""
     parts = kv_fields(kvs)
     return [b"".join(parts)] if total_size(parts) < JOINED_BYTES_MAX else parts
+
+
+def encode_stream_chunk(header: bytes, kvs: list[bytes], tail: bytes) -> list[bytes]:
+    """Encode a RangeStreamResponse as parts. Large key-values are not copied, small ones once."""
+    parts = kv_fields(kvs)
+    size = total_size(parts)
+    parts.insert(0, b"%b%b%b" % (_TAG_RANGE_RESPONSE, encode_varint(len(header) + size + len(tail)), header))
+    if tail:
+        parts.append(tail)
+    return parts if size > PART_BYTES_MIN * len(kvs) else [b"".join(parts)]
 
 
 def encode_single(header: bytes, kv: bytes, tail: bytes = b"\x20\x01") -> bytes:

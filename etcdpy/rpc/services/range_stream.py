@@ -8,9 +8,9 @@ from etcdpy.mvcc import MvccError
 from etcdpy.mvcc.values import STEP_BYTES
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.rpc.grpc.permissions import check_read
-from etcdpy.rpc.grpc.response_encoding import encode_range
+from etcdpy.rpc.grpc.response_encoding import encode_stream_chunk, range_tail
 from etcdpy.rpc.services.paged_reads import PENDING_BYTES_MAX, PagedRead
-from etcdpy.wire.protobuf import encode_field
+from etcdpy.wire.parts import total_size
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
 # largest request.
 FIRST_CHUNK_KEYS: Final = 10
 CHUNK_KEYS_MAX: Final = 1024
-
-_RANGE_RESPONSE = b"\x0a"  # RangeStreamResponse.range_response = 1
 
 
 class RangeStream(PagedRead):
@@ -60,14 +58,13 @@ class RangeStream(PagedRead):
         kvs = self._read()
         reader = self._reader
         if reader.at_end:
-            body = encode_range(self._head, kvs, reader.count, reader.has_more)
-        else:
-            body = encode_range(b"", kvs, 0, False)
-        if body:
-            self._call.send(encode_field(_RANGE_RESPONSE, body))
-        if reader.at_end:
+            tail = range_tail(reader.count, reader.has_more)
+            self._call.send_parts(encode_stream_chunk(self._head, kvs, tail))
             self._finish()
-        elif self._call.pending_bytes < PENDING_BYTES_MAX:
+            return
+        if kvs:
+            self._call.send_parts(encode_stream_chunk(b"", kvs, b""))
+        if self._call.pending_bytes < PENDING_BYTES_MAX:
             self._schedule(self._send)
 
     def _read(self) -> list[bytes]:
@@ -91,7 +88,7 @@ class RangeStream(PagedRead):
         if kvs or reader.at_end:
             reads.observe(self._read_s)
             self._read_s = 0.0
-            self._resize(sum(map(len, kvs)), chunk_bytes)
+            self._resize(total_size(kvs), chunk_bytes)
         if reader.at_end and reader.has_more and not self._is_sorted:
             # etcd uses another range to count the keys beyond the limit.
             self._store.metrics.ranges += 1
