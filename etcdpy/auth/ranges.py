@@ -62,10 +62,10 @@ class KeyRanges:
         For an empty range, [a, a), the union has to contain its first key. For an inverted range, etcd's
         search also has to find it, see `inverted_ranges`.
         """
-        end = _end_of(key, range_end)
         reached = self.end_at(key)
-        if reached is None:
-            return False
+        if reached is None or not range_end:
+            return reached is not None
+        end = _end_of(key, range_end)
         if end <= (0, key):
             return range_end == key or self._finds_inverted(key, range_end)
         while reached is not None and reached < end:

@@ -10,6 +10,7 @@ applied (`server.apply.permissions`).
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from etcdpy.auth import NO_USER, AuthInfo, AuthOldRevision, UserEmpty
@@ -21,6 +22,9 @@ if TYPE_CHECKING:
 
 # Gateways add this to the metadata of every forwarded call.
 GATEWAY_MARK = "grpcgateway-accept"
+
+# Creating an AuthInfo takes a twentieth of a put, and a few users make most calls.
+_named_user = lru_cache(maxsize=64)(AuthInfo)
 
 
 def token_of(call: Call) -> str | None:
@@ -43,7 +47,7 @@ def auth_info(member: MemberView, call: Call) -> AuthInfo:
         name = call.certificate_name
         if name is not None:
             # An empty common name is treated like that of an unknown user.
-            return AuthInfo(name, auth.revision)
+            return _named_user(name, auth.revision)
     return NO_USER
 
 

@@ -44,10 +44,13 @@ class PermissionChecks:
         The branch that is not taken counts as well, because the response shows the result of the compares.
         """
         if isinstance(request, SimpleTxn):
+            readable = None
             for simple in request.compares:
                 self._auth.check_read(info, simple.key)
-            self._check_simple(info, request.success)
-            self._check_simple(info, request.failure)
+                readable = simple.key
+            for operation in (request.success, request.failure):
+                if operation is not None and operation != readable:  # most read the key that they compare
+                    self._check_simple(info, operation)
             return
         checked_leases: set[int] = set()
         for txn in nested_txns(request):
@@ -56,7 +59,7 @@ class PermissionChecks:
             self._check_operations(info, txn.success, checked_leases)
             self._check_operations(info, txn.failure, checked_leases)
 
-    def _check_simple(self, info: AuthInfo, operation: SimpleOperation | None) -> None:
+    def _check_simple(self, info: AuthInfo, operation: SimpleOperation) -> None:
         """Check a write of the fast path, or the key that it reads."""
         if isinstance(operation, SimplePut):
             self._auth.check_write(info, operation.key)
@@ -64,7 +67,7 @@ class PermissionChecks:
                 self.check_lease(info, operation.lease)
         elif isinstance(operation, SimpleDelete):
             self._auth.check_write(info, operation.key)
-        elif operation is not None:
+        else:
             self._auth.check_read(info, operation)
 
     def check_lease(self, info: AuthInfo, lease_id: int) -> None:
