@@ -11,22 +11,37 @@ from typing import TYPE_CHECKING
 
 from benchmarks.tools import ToolMissing
 
+from .loads import FLUSH_PUTS, UNFLUSHED_PUTS
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 IDLE_LOOKS, LOOK_S = 5, 0.02
 # Runs in place of the `etcdpy` command. Valgrind cannot map a terabyte. And it makes each write of the log so
 # slow that the member would treat the disk as slow, so the clock that measures such durations stands still.
-# The timer of the calls' deadlines does not run either, or its share would grow on a busy machine.
-MEMBER_PROGRAM = """
+# The timers of deadlines and leases do not run either, or their share would grow on a busy machine.
+# Flushes follow the revision. By the member's own rule, chance would decide how many fall into a load, and
+# whether a list finds unflushed changes.
+MEMBER_PROGRAM = f"""
 import sys, time, types, lmdb
 time.perf_counter = float
 def with_small_map(opener):
-    return lambda *arguments, **options: opener(*arguments, **{**options, "map_size": 1 << 30})
+    return lambda *arguments, **options: opener(*arguments, **options | dict(map_size=1 << 30))
 lmdb.open, lmdb.Environment = with_small_map(lmdb.open), with_small_map(lmdb.Environment)
 from etcdpy.rpc.port import listeners
 wheel = listeners.TimerWheel(types.SimpleNamespace(time=time.monotonic, call_later=lambda *_: "timer"))
 listeners.TimerWheel = lambda loop: wheel
+from etcdpy.server.background.lease_expiry import LeaseExpiry
+LeaseExpiry.tick = lambda *_: None
+from etcdpy.server.background.tasks import BackgroundTasks
+def maybe_flush(tasks, now, own_rule=BackgroundTasks._maybe_flush):
+    own_rule(tasks, now)
+    state = tasks._member.state
+    due = (state.store.revision - 1 + {UNFLUSHED_PUTS}) // {FLUSH_PUTS}
+    if due > maybe_flush.done:
+        maybe_flush.done = due
+        state.backend.flush()
+BackgroundTasks._maybe_flush, maybe_flush.done = maybe_flush, 0
 from etcdpy.cli import main
 sys.exit(main())
 """

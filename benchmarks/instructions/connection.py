@@ -114,7 +114,10 @@ class Connection:
         ]
 
     def _flush(self) -> None:
+        # With TLS, each record would otherwise be a packet of its own.
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
         self._socket.sendall(b"".join(self._output))
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
         self._output.clear()
 
     def _next(self) -> bytes | None:

@@ -20,8 +20,11 @@ VALUE_BYTES = (64, 448)
 BATCH_CALLS = 100
 # The member flushes its database after this many puts, so each load that writes makes a multiple of them.
 FLUSH_PUTS = 1_000
+# Left after each load, because a list in a busy cluster always finds some.
+UNFLUSHED_PUTS = BATCH_CALLS
 CALLS = 2 * FLUSH_PUTS
 PAGE_KEYS, LISTS = 500, 2
+STREAM_KEYS, STREAMS = 100, 200
 WATCHERS, WATCHED_CALLERS = 100, 10
 LEASES = 100
 # As large as the ids that members assign.
@@ -84,6 +87,14 @@ class Loads:
                 request.revision = request.revision or page.header.revision
                 pages += 1
         return pages
+
+    def stream(self) -> int:
+        """Short lists with RangeStream, as Kubernetes reads a namespace."""
+        for _ in range(STREAMS):
+            first = self._random.randrange(KEYS - STREAM_KEYS)
+            request = pb.RangeRequest(key=_key(first), range_end=_key(first + STREAM_KEYS))
+            self._connection.call("/etcdserverpb.KV/RangeStream", [request])
+        return STREAMS
 
     def event(self) -> int:
         """Events for watchers of all keys, including the puts of ten callers that cause them."""

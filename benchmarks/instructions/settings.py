@@ -18,7 +18,7 @@ from tests.support.pki import Authority
 
 from .callgrind import MEMBER_PROGRAM, Callgrind, wait_until_idle
 from .connection import Connection
-from .loads import FLUSH_PUTS, PREFIX, PREFIX_END, Loads
+from .loads import PREFIX, PREFIX_END, Loads
 
 if TYPE_CHECKING:
     import ssl
@@ -29,14 +29,14 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.cluster import ClusterMember
 
-# Little may depend on time: ticks are rare, the log is not synced, and flushes follow the number of changes.
-# A put changes three rows, or two if its key is in the batch already.
+# Little may depend on time: ticks are rare, the log is not synced, and only `MEMBER_PROGRAM` flushes.
 FLAGS = (
     "--heartbeat-interval=2000",
     "--election-timeout=30000",
     "--unsafe-no-fsync",
     "--backend-batch-interval=1h",
-    f"--backend-batch-limit={FLUSH_PUTS * 29 // 10}",
+    "--backend-batch-limit=1000000",
+    "--snapshot-count=1000000",
     "--warning-apply-duration=1h",
     "--warning-unary-request-duration=1h",
 )
@@ -122,7 +122,7 @@ def alone(directory: Path, python: str) -> Iterator[Case]:
         yield from members.cases(
             "alone", loads.put, loads.txn, loads.single_put, loads.get, loads.page, loads.event, loads.renewal
         )
-        yield from members.cases("alone", loads.delete)
+        yield from members.cases("alone", loads.stream, loads.delete)
 
 
 def secured(directory: Path, python: str) -> Iterator[Case]:
