@@ -24,10 +24,10 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from etcdpy.backup.applying import Replayer
-from etcdpy.backup.archive import Archive, BaseState
+from etcdpy.backup.archive import Archive
 from etcdpy.backup.bases import no_progress, opened_base
 from etcdpy.backup.catalog import Catalog
-from etcdpy.backup.format import Mark, Timeline
+from etcdpy.backup.format import BaseState, Mark, Timeline
 from etcdpy.backup.replay import apply_segment
 from etcdpy.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 
 from etcdpy import bolt
 from etcdpy.backend import Bucket
-from etcdpy.backup.archive import Archive, BaseState
-from etcdpy.backup.format import Mark, Timeline
+from etcdpy.backup.archive import Archive
+from etcdpy.backup.format import BaseState, Mark, Timeline
 from etcdpy.backup.store import open_store
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
