@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import grpc
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import Closed, DeadlineExceeded, EtcdError, LeaseNotFound, error_from_rpc
+from etcdpy.client.errors import DeadlineExceeded, EtcdError, LeaseNotFound, error_from_rpc
 from etcdpy.client.lease_stream import LeaseStream, clock
 from etcdpy.client.retry import is_stream_interrupted
 from etcdpy.client.sync_async import iterate_sync, run_sync
@@ -37,7 +37,7 @@ RETRY_SECONDS: Final = 0.5
 
 
 class BidirectionalStream:
-    """A bidirectional stream. `send` may be called from any thread. Opening it raises EtcdError."""
+    """A bidirectional stream. `send` may be called from any thread."""
 
     def __init__(self, client: CommandClient, rpc: BidirectionalRpc[Any, Any]) -> None:
         caller = client.caller
@@ -45,13 +45,8 @@ class BidirectionalStream:
         self._endpoint = caller.current_endpoint
         token = run_sync(caller.token(caller.deadline(client.settings.dial_timeout)))
         metadata = caller.metadata(token=token, require_leader=True)
-        try:
-            self._stream = run_sync(client.transport.open_stream(self._endpoint, rpc, metadata))
-        except ValueError:
-            # The command may end, and close its channels, while one of its threads opens a stream.
-            if caller.is_closed:
-                raise Closed("the client is closed") from None
-            raise
+        self._stream = run_sync(client.transport.open_stream(self._endpoint, rpc, metadata))
+        self._is_closed = False
 
     def send(self, request: Message) -> None:
         """Send a request."""
@@ -62,13 +57,15 @@ class BidirectionalStream:
         try:
             yield from iterate_sync(self._stream.responses())
         except grpc.RpcError as error:
-            self._caller.mark_failed(self._endpoint)
+            if not self._is_closed:  # our own cancellation is no failure of the endpoint
+                self._caller.mark_failed(self._endpoint)
             raise error_from_rpc(error) from None
         finally:
             self.close()
 
     def close(self) -> None:
         """Cancel the stream."""
+        self._is_closed = True
         self._stream.cancel()
 
 

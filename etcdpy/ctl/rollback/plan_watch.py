@@ -91,8 +91,6 @@ class PlanWatch:
         return self
 
     def __exit__(self, *_exception: object) -> None:
-        # The cancelled stream would count as a failed connection, whose cause another thread looks for.
-        self._client.caller.on_failure = None
         with self.lock:
             self._closed.set()
             if self._stream is not None:
