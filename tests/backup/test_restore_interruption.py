@@ -15,15 +15,6 @@ from tests.utl.conftest import Utl
 from tests.utl.test_utl_interruption import SCRIPT
 
 SIGNALS = (signal.SIGKILL, signal.SIGINT, signal.SIGTERM, signal.SIGKILL, signal.SIGHUP)
-# The child limits the size of its files itself. `preexec_fn` would fork this process with grpcio's threads.
-LIMITED = """
-import resource, sys
-from etcdpy.utl.main import main
-
-sys.dont_write_bytecode = True
-resource.setrlimit(resource.RLIMIT_FSIZE, (int(sys.argv[1]),) * 2)
-sys.exit(main(sys.argv[2:]))
-"""
 
 
 @pytest.fixture
@@ -105,7 +96,7 @@ def test_a_full_disk_leaves_nothing(utl):
     commands = [("restore", "./archive", "--data-dir=runs/data"), ("export", "./archive", "runs/file")]
     for limit in (150_000, 1000, 60_000)[: sized(1, 3)]:
         for command in commands[: sized(1, 2)]:
-            done = utl.run_script(LIMITED, limit, "backup", *command)
+            done = utl.run_in_subprocess("backup", *command, file_bytes_max=limit)
             assert done.code == 1
             assert done.error_text.startswith("Error: cannot write the temporary files"), done.errors
             assert not list((utl.directory / "runs").iterdir())

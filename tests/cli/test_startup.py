@@ -18,7 +18,7 @@ from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.testing.cluster import MemberFailed
 from etcdpy.testing.ports import free_ports
 from tests.support.client import Client
-from tests.support.programs import clean_environment
+from tests.support.programs import clean_environment, with_limit
 from tests.support.scrape import fetch
 from tests.support.server import Server
 from tests.support.waiting import eventually
@@ -55,19 +55,14 @@ def run_member(
     if not any("--initial-cluster=" in argument for argument in arguments):
         flags.append(f"--initial-cluster=default={peer}")
 
-    def lower_limit() -> None:
-        if limit:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
-
     done = subprocess.run(
-        [*kind.command, *flags],
+        [*(with_limit("RLIMIT_NOFILE", limit) if limit else ()), *kind.command, *flags],
         cwd=directory,
         env=clean_environment(),
         capture_output=True,
         text=True,
         timeout=SECONDS_MAX,
         check=False,
-        preexec_fn=lower_limit if limit else None,
     )
     lines = [json.loads(line) for line in done.stderr.splitlines() if line.startswith("{")]
     errors = [line for line in lines if line["level"] in ("fatal", "panic", "error")]

@@ -195,6 +195,15 @@ def clean_environment(**extra: str) -> dict[str, str]:
     return kept | extra
 
 
+def with_limit(name: str, limit: int) -> list[str]:
+    """Return the words that go before a command to give it a limit, such as `RLIMIT_FSIZE`.
+
+    `preexec_fn` would fork this process while grpcio's threads run, which can hang.
+    """
+    script = f"import os, resource, sys; resource.setrlimit(resource.{name}, ({limit}, {limit})); "
+    return [sys.executable, "-S", "-c", script + "os.execvp(sys.argv[1], sys.argv[1:])"]
+
+
 if __name__ == "__main__":
     if shutil.which("go") is None:
         sys.exit("etcd and the tests of Kubernetes are built with Go, which is not installed")

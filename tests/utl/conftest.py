@@ -19,11 +19,11 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import keep_reserved
 from etcdpy.utl.main import main
 from tests.support.client import Client
-from tests.support.programs import clean_environment, ctl_command, reference_program
+from tests.support.programs import clean_environment, ctl_command, reference_program, with_limit
 from tests.support.server import Server
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
     from etcdpy.proto.kv_pb2 import KeyValue
     from tests.support.programs import Kind
@@ -73,19 +73,20 @@ class Utl:
             code = main([str(argument) for argument in arguments])
         return Result(code, output.getvalue(), errors.getvalue())
 
-    def run_in_subprocess(self, *arguments: str | Path, before: Callable[[], None] | None = None) -> Result:
-        """Run `etcdpyutl` in a new process. Call `before` in that process first."""
+    def run_in_subprocess(self, *arguments: str | Path, file_bytes_max: int | None = None) -> Result:
+        """Run `etcdpyutl` in a new process. A limit for the size of its files simulates a full disk."""
         # With a limited file size, Python would cache compiled modules in part, and later imports would fail.
         environment = our_environment() | {"PYTHONDONTWRITEBYTECODE": "1"}
-        return self._run([sys.executable, "-m", "etcdpy.utl.main"], arguments, environment, before)
+        limit = [] if file_bytes_max is None else with_limit("RLIMIT_FSIZE", file_bytes_max)
+        return self._run([*limit, sys.executable, "-m", "etcdpy.utl.main"], arguments, environment)
 
     def run_script(self, script: str, *arguments: str | int | Path) -> Result:
         """Run a Python script that calls `etcdpyutl`."""
-        return self._run([sys.executable, "-c", script], arguments, our_environment(), None)
+        return self._run([sys.executable, "-c", script], arguments, our_environment())
 
     def run_etcdutl(self, *arguments: str | Path) -> Result:
         """Run etcd's `etcdutl`."""
-        return self._run([reference_program("etcdutl")], arguments, clean_environment(), None)
+        return self._run([reference_program("etcdutl")], arguments, clean_environment())
 
     def run_ok(self, *arguments: str | Path) -> str:
         """Run `etcdpyutl` and check that it succeeds. Return its output."""
@@ -98,13 +99,11 @@ class Utl:
         program: list[str],
         arguments: tuple[str | int | Path, ...],
         environment: dict[str, str],
-        before: Callable[[], None] | None,
     ) -> Result:
         done = subprocess.run(
             [*program, *map(str, arguments)],
             cwd=self.directory,
             env=environment,
-            preexec_fn=before,
             capture_output=True,
             text=True,
             timeout=120,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import resource
 import shutil
 from typing import TYPE_CHECKING
 
@@ -17,7 +16,6 @@ from etcdpy.utl.stopped_member import read_member
 from tests.support.groups import sized
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
     from pathlib import Path
 
     from .conftest import StoppedServer, Utl
@@ -26,11 +24,6 @@ pytestmark = pytest.mark.cluster
 
 STEPS_MIN, STEPS_MAX = 10, 60
 NAMES = b"alarm auth authRoles authUsers cluster key lease members members_removed meta".split()
-
-
-def limit_file_size(size_bytes: int) -> Callable[[], None]:
-    """Return a function that limits the size of files in its process, to simulate a full disk."""
-    return lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (size_bytes, size_bytes))
 
 
 @pytest.mark.parametrize("size_bytes", [0, 4_096, 200_000, 2_000_000])
@@ -44,7 +37,7 @@ def test_full_disk_leaves_no_files(
         "export": ("export", f"--from={etcdpy_server.server.data_directory}"),
     }
     target = utl.directory / "outer" / "new"
-    done = utl.run_in_subprocess(*commands[verb], f"--data-dir={target}", before=limit_file_size(size_bytes))
+    done = utl.run_in_subprocess(*commands[verb], f"--data-dir={target}", file_bytes_max=size_bytes)
     assert done.code == 1, done.errors
     assert done.error_text.startswith("Error: ")
     assert "Traceback" not in done.errors
@@ -56,7 +49,7 @@ def test_separate_wal_directory(etcd_server: StoppedServer, utl: Utl) -> None:
     new, log = utl.directory / "new", utl.directory / "log"
     arguments = ("snapshot", "restore", etcd_server.snapshot, f"--data-dir={new}", f"--wal-dir={log}")
     log.mkdir()
-    failed = utl.run_in_subprocess(*arguments, before=limit_file_size(4_096))
+    failed = utl.run_in_subprocess(*arguments, file_bytes_max=4_096)
     assert failed.code == 1
     assert not new.exists()
     assert list(log.iterdir()) == []
@@ -268,7 +261,7 @@ def test_full_disk_leaves_the_database_unchanged(
     shutil.copytree(etcd_server.server.data_directory, data)
     database = data / "member" / "snap" / "db"
     before, files = database.read_bytes(), sorted(database.parent.iterdir())
-    done = utl.run_in_subprocess(*arguments, f"--data-dir={data}", before=limit_file_size(100_000))
+    done = utl.run_in_subprocess(*arguments, f"--data-dir={data}", file_bytes_max=100_000)
     assert done.code == 1, done.errors
     assert "file too large" in done.error_text
     assert "Traceback" not in done.errors

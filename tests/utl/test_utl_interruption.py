@@ -2,7 +2,6 @@
 
 import gzip
 import json
-import resource
 import signal
 
 import pytest
@@ -113,7 +112,7 @@ def test_full_disk_while_unpacking_leaves_no_directory(utl):
     (utl.directory / "file").write_bytes(gzip.compress(sample_snapshot()))
     done = utl.run_in_subprocess(
         *("snapshot", "restore", "file", "--data-dir=new", "--wal-dir=new/log"),
-        before=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (5000, 5000)),
+        file_bytes_max=5000,
     )
     assert done.code == 1
     assert done.error_text.startswith("Error: cannot unpack file into new")
