@@ -5,9 +5,9 @@ with the data is therefore done in steps, each of which visits about `rows_max` 
 event loop, the scheduler runs the steps of one kind of work for `SLICE_S`. The kinds take turns. Everything
 else, such as raft messages and renewals, runs in each iteration.
 
-A request takes several iterations, for example to be read, forwarded and answered. So a full slice is followed
-by some *free iterations*, and the request waits for one slice instead of one in each. If nothing else is to
-be done, they take some microseconds.
+A request takes several iterations, for example to be read, forwarded and answered. So a full slice is
+followed by some *free iterations*, and the request waits for one slice instead of one in each. If nothing
+else is to be done, they take some microseconds.
 """
 
 from __future__ import annotations
