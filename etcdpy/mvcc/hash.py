@@ -17,6 +17,7 @@ from etcdpy.backend import ETCD_BUCKETS, NAMES, Backend, Bucket, Reader
 from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM
 from etcdpy.mvcc.errors import Compacted
 from etcdpy.mvcc.key_index import TOMBSTONE_BYTES, Row, entry_at
+from etcdpy.mvcc.record_pages import record_pages
 from etcdpy.mvcc.records import REVISION_BYTES, encode_main, is_tombstone, key_of, main_of
 
 if TYPE_CHECKING:
@@ -25,10 +26,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
-_KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
 
-# Records read in one step, which takes about a millisecond.
+# Records read in one step, which takes about a millisecond. They are fewer if their values are large.
 STEP_ROWS: Final = 512
 
 # Differs between members with the same data.
@@ -155,13 +155,11 @@ class HashKVJob:
         self, backend: Backend, revision: int, compact_revision: int, hold: "ReadHold", rows_max: int
     ) -> None:
         self._step_rows = min(STEP_ROWS, rows_max)
-        self._backend = backend
         self._revision = revision
         self._compact_revision = compact_revision
         self._hold = hold
         self._records = RecordHash(compact_revision, KeepSet(backend, revision))
-        self._position: bytes | None = b"" if revision > 0 else None  # there are no records up to revision 0
-        self._end = encode_main(max(revision, 0) + 1)
+        self._pages = record_pages(backend, b"", encode_main(max(revision, 0) + 1), self._step_rows)
 
     @property
     def result(self) -> HashKV:
@@ -170,14 +168,14 @@ class HashKVJob:
     def step(self) -> bool:
         if self._hold.is_broken:
             raise Compacted(f"the hash at revision {self._revision} has taken too long")
-        if self._position is None:
+        if self._revision <= 0:  # there are no records up to revision 0
             return False
         if self._records.prepare(self._step_rows):
             return True
-        rows, self._position = self._backend.page(_KEY, self._position, self._end, self._step_rows)
+        rows = next(self._pages, None)
         if rows:
             self._records.add(rows)
-        return self._position is not None
+        return rows is not None
 
     def close(self) -> None:
         self._hold.release()

@@ -1,12 +1,14 @@
 """HashKV gives the values of etcd 3.6.5 for the same history, also during and after compactions."""
 
+import tracemalloc
 from typing import TYPE_CHECKING
 
 import pytest
 
 from etcdpy.backend import Bucket
 from etcdpy.mvcc import Compacted, FutureRevision, HashKV
-from etcdpy.mvcc.hash import STEP_ROWS
+from etcdpy.mvcc.hash import STEP_ROWS, run_job
+from etcdpy.mvcc.record_pages import PAGE_BYTES
 
 if TYPE_CHECKING:
     from tests.mvcc.conftest import Disk
@@ -136,6 +138,18 @@ def test_hash_job_ignores_later_writes(history: "Disk") -> None:
     assert job.result == expected
     job.close()
     assert not history.store.compactor.is_held
+
+
+def test_a_step_of_a_hash_reads_few_large_records(disk: "Disk") -> None:
+    for number in range(160):
+        disk.put(b"%d" % number, bytes(PAGE_BYTES // 16))
+    disk.backend.flush_sync()
+    tracemalloc.start()
+    try:
+        run_job(disk.store.hash_kv_job(0))
+        assert tracemalloc.get_traced_memory()[1] < 4 * PAGE_BYTES
+    finally:
+        tracemalloc.stop()
 
 
 def test_only_hashes_at_older_revisions_delay_a_compaction(history: "Disk") -> None:
