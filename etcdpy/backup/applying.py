@@ -44,9 +44,11 @@ BATCH_OPERATIONS_MAX: Final = 16_000
 BATCH_BYTES_MAX: Final = 16 << 20
 # The changes of the index wait until they are so many, because then more of them share a page.
 INDEX_OPERATIONS_MAX: Final = 72_000
-# Compacted records are removed when the store has grown by this factor since the last removal, which bounds
-# the file. Or when long ranges have visited so many rows, because they pass over deleted keys until then.
+# Compacted records are removed when the store has grown by this factor since the last removal. That bounds
+# the size of the file.
 POSTPONED_GROWTH_MAX: Final = 1.4
+# Deleted keys stay in the index until that removal, and each range has to skip them. So it also begins when
+# ranges have visited this number of rows in all. Entries that visit fewer than LONG_RANGE_ROWS do not count.
 POSTPONED_ROWS_MAX: Final = 50_000
 LONG_RANGE_ROWS: Final = 16
 # The records that the search for tombstones reads at once. Each may have more than a megabyte.
@@ -91,6 +93,7 @@ class Replayer:
 
     A compaction takes effect at once, but its records are removed later, together with those of the next
     ones. They lie all over the file, so one compaction of a large store would write a page for each record.
+    Reads of the store are right at any time, but `Backend.view` shows a consistent state only after `finish`.
 
     All methods raise BackendError or OSError if a file cannot be written. The state is useless after that.
     """
@@ -192,7 +195,7 @@ class Replayer:
 
 
 def finish_compactions(state: State) -> None:
-    """Remove the records of compacted revisions."""
+    """Remove the records of compacted revisions. The last removals are left for the caller to flush."""
     backend, compactor = state.backend, state.store.compactor
 
     def flush_if_full() -> None:

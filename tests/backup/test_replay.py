@@ -129,12 +129,13 @@ def random_log(choice, count):
     """Return puts, deletes and compactions of few keys. Some compactions are refused."""
     requests, revision = [], 1
     for _ in range(count):
-        key, kind = b"%02d" % choice.randrange(12), choice.randrange(10)
+        number, kind = choice.randrange(12), choice.randrange(10)
+        key = b"%02d" % number + (b"" if number % 4 else b"long" * 200)
         if kind < 5:
             requests.append(("put", pb.PutRequest(key=key, value=choice.randbytes(3))))
             revision += 1
         elif kind < 8:
-            end = choice.choice((b"", key + b"0", b"%02d" % (int(key) + 3)))
+            end = choice.choice((b"", key + b"0", b"%02d" % (number + 3)))
             requests.append(("put", pb.PutRequest(key=key)))
             requests.append(("delete_range", pb.DeleteRangeRequest(key=key, range_end=end)))
             revision += 2
@@ -155,6 +156,7 @@ def stored(state):
 def test_postponed_compactions_leave_what_those_of_a_member_leave(state, tmp_path, monkeypatch, seed):
     monkeypatch.setattr(applying, "BATCH_OPERATIONS_MAX", 5)
     monkeypatch.setattr(applying, "CHECK_ENTRIES", 1 + seed)
+    state.store.rows_max = 1 + seed  # deletes of more keys are staged
     choice = random.Random(seed)
     entries, replayer = random_log(choice, 200), Replayer(state)
     with temporary_backend(tmp_path / "member") as backend:
@@ -168,6 +170,27 @@ def test_postponed_compactions_leave_what_those_of_a_member_leave(state, tmp_pat
             if choice.random() < 0.04 or entry is entries[-1]:
                 replayer.finish()
                 assert stored(state) == stored(member)
+
+
+@pytest.mark.parametrize("steps", [0, 5, 10, 20])
+def test_a_replay_finishes_the_compaction_that_its_base_has_begun(state, tmp_path, steps):
+    writes = [
+        entry for entry in random_log(random.Random(1), 50) if decode_entry(entry.data)[0] != "compaction"
+    ]
+    with temporary_backend(tmp_path / "base") as backend:
+        base = offline_state(backend, 5)
+        for one in (base, state):
+            for entry in writes:
+                one.applier.apply(*decode_entry(entry.data), entry.index, False, applying.NO_LIMIT)
+            one.store.compact(one.store.revision - 1)
+        for _ in range(steps):
+            assert base.store.compactor.step(5)
+        while state.store.compactor.step():
+            pass
+        backend.flush_sync()
+        opened = offline_state(backend, 5)
+        apply_entries(opened, [])
+        assert stored(opened) == stored(state)
 
 
 def removals_during(state, requests):
