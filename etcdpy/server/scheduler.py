@@ -6,8 +6,8 @@ event loop, the scheduler runs the steps of one kind of work for `SLICE_S`. The 
 else, such as raft messages and renewals, runs in each iteration.
 
 A request takes several iterations, for example to be read, forwarded and answered. So a full slice is
-followed by some *free iterations*, and the request waits for one slice instead of one in each. If nothing
-else is to be done, they take some microseconds.
+followed by some *free iterations*, in which the scheduler runs no slice. The request then waits for one slice
+instead of one in each iteration. If nothing else is to be done, they take some microseconds.
 """
 
 from __future__ import annotations
