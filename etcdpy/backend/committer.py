@@ -50,10 +50,7 @@ def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics")
                 for values in batch.overlays[bucket].parts():
                     keys = iter(values)
                     while part := sort_keys(islice(keys, PART_KEYS)):
-                        if bucket is Bucket.KEY:
-                            _write_records(txn, database, values, part, tally)
-                        else:
-                            _write_keys(txn, bucket, database.buckets[bucket], database.tails, values, part)
+                        _write_changes(txn, database, bucket, values, part, tally)
             tally.store(txn, database.buckets)
             written = perf_counter()
     except lmdb.Error as error:
@@ -83,14 +80,26 @@ def _write_part(
     tally = database.tally.copy()
     try:
         with database.env.begin(write=True) as txn:
-            if bucket is Bucket.KEY:
-                _write_records(txn, database, values, keys, tally)
-            else:
-                _write_keys(txn, bucket, database.buckets[bucket], database.tails, values, keys)
+            _write_changes(txn, database, bucket, values, keys, tally)
             tally.store(txn, database.buckets)
     except lmdb.Error as error:
         raise translate(error, database.path) from error
     database.tally = tally
+
+
+def _write_changes(
+    txn: Any,
+    database: "Database",
+    bucket: Bucket,
+    values: dict[bytes, bytes | None],
+    keys: list[bytes],
+    tally: Tally,
+) -> None:
+    """Write the changes of these sorted keys, in the way that their bucket needs."""
+    if bucket is Bucket.KEY:
+        _write_records(txn, database, values, keys, tally)
+    else:
+        _write_keys(txn, bucket, database.buckets[bucket], database.tails, values, keys)
 
 
 def _write_records(

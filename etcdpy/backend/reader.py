@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 # because that is faster per row.
 PIECE_ROWS_MIN: Final = 64
 PIECE_ROWS_MAX: Final = 4096
-# Limits the pieces of large values. The values that share a page are limited enough by their number.
+# A piece also ends when its values have this size. That is only checked in buckets with large values, which
+# have pages of their own: a full piece of smaller ones has a few megabytes.
 PIECE_BYTES_MAX: Final = 2 << 20
 # A scan of values reads its last piece twice, so its pieces are smaller.
 VALUES_MAX: Final = 128

@@ -255,8 +255,7 @@ class Compactor:
         self._holds: set[ReadHold] = set()
         self.pauses = 0
         self.is_pending = self.revision > self.finished_revision
-        if self.is_pending:  # it was interrupted
-            self._add(self.revision, self.finished_revision, is_resumed=True)
+        self.restart()  # continues a compaction that was interrupted
 
     def schedule(self, revision: int) -> None:
         previous = self.revision
@@ -267,7 +266,7 @@ class Compactor:
         self._backend.put(Bucket.META, SCHEDULED, encode_revision(revision))
 
     def restart(self) -> None:
-        """Replace the unfinished compactions by one, as if the store was opened again. It has no hash."""
+        """Replace the unfinished compactions by one at the newest of their revisions, without a hash."""
         if self.is_pending:
             self._waiting = []
             self._add(self.revision, self.finished_revision, is_resumed=True)
