@@ -25,6 +25,7 @@ NOT_SIMULATED = frozenset(
     {
         "open",
         "append",
+        "flush_in_parts",
         "close",
         "abandon",
         "view",
