@@ -157,6 +157,9 @@ class BaseManifest(BaseState):
 
     timeline: str
     cluster_id: int
+    # Repeated without their defaults, so that a manifest that lacks them is refused.
+    anchor: Anchor | None
+    gap: Gap | None
     recipients: tuple[str, ...]
     snapshot: StoredFile
     v2: StoredFile | None

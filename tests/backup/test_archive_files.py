@@ -142,13 +142,27 @@ def test_a_newer_format_is_refused_by_name_and_not_pruned(monkeypatch):
     assert history.store.counts["delete"] == 0
 
 
+def with_checksum(fields):
+    fields = {name: value for name, value in fields.items() if name != "checksum"}
+    canonical = json.dumps(fields, sort_keys=True, separators=(",", ":"))
+    return fields | {"checksum": hashlib.sha256(canonical.encode()).hexdigest()}
+
+
+def test_a_manifest_needs_each_of_its_fields():
+    history = History()
+    name = history.base(5).name
+    fields = json.loads(history.store.contents[name])
+    for missing in sorted(fields.keys() - {"checksum"}):
+        rest = {one: value for one, value in fields.items() if one != missing}
+        history.store.contents[name] = json.dumps(with_checksum(rest)).encode()
+        with pytest.raises(DamagedError):
+            history.archive.read_manifest(history.id, 5)
+
+
 def test_documents_survive_editors_and_may_get_new_fields():
     history = History()
     name = names.timeline_name(history.id)
-    fields = json.loads(history.store.contents[name]) | {"added": [1]}
-    del fields["checksum"]
-    canonical = json.dumps(fields, sort_keys=True, separators=(",", ":"))
-    fields["checksum"] = hashlib.sha256(canonical.encode()).hexdigest()
+    fields = with_checksum(json.loads(history.store.contents[name]) | {"added": [1]})
     history.store.contents[name] = (
         codecs.BOM_UTF8 + json.dumps(fields, indent=2).replace("\n", "\r\n").encode()
     )
