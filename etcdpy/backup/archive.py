@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 READ_BYTES: Final = 4 << 20
 HEADER_BYTES: Final = 32 << 10  # the first read; it holds 700 marks
 DOCUMENT_BYTES_MAX: Final = 16 << 20
-# Entries are packed in pieces that fit the processor's cache. Between them, the event loop gets its turn.
+# Encoding holds the interpreter's lock, which the event loop needs too. So it takes a few entries at a time.
 PIECE_ENTRIES: Final = 512
 _ENTRY: Final = struct.Struct("<QBI")  # term, type and length of the data, which follows
 _TYPES: Final = tuple(EntryType)

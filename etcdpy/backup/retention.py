@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from itertools import accumulate
 from typing import TYPE_CHECKING
 
 from etcdpy.backup import names
@@ -18,11 +19,12 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """The time up to `now_ns` whose moments must stay restorable.
+    """The last `length_ns` before `now_ns`. Each moment in that time must stay restorable.
 
-    Attributes:
-        pause_ns_max: a longer time without a new base counts as this. It looks the same whether the cluster
-            was idle or a clock is ahead, and the second must not make all files look old.
+    A clock that is far ahead would make all files look old, and the archive cannot tell it from a cluster
+    that was idle for long. So the age of a base is the sum of the pauses between the bases from it up to now,
+    and no pause counts for more than `pause_ns_max`. That age is never above the real one, unless a clock is
+    wrong, and each jump ahead adds `pause_ns_max` at most.
     """
 
     now_ns: int
@@ -30,13 +32,15 @@ class Retention:
     pause_ns_max: int
 
     def first_needed(self, bases: Sequence[BaseManifest]) -> BaseManifest | None:
-        """Return the newest base from before the retention. None if all are within it."""
+        """Return the newest of `bases`, which are sorted by index, that is older than the retention."""
+        # No base is older than one before it, whatever its clock said, and none is from the future.
+        times = accumulate((min(base.time_ns, self.now_ns) for base in bases), max)
         age_ns, later_ns = 0, self.now_ns
-        for base in reversed(bases):
-            time_ns = min(base.time_ns, later_ns)
-            age_ns, later_ns = age_ns + min(later_ns - time_ns, self.pause_ns_max), time_ns
+        for base, time_ns in reversed(list(zip(bases, times, strict=True))):
+            age_ns += min(later_ns - time_ns, self.pause_ns_max)
             if age_ns >= self.length_ns:
                 return base
+            later_ns = time_ns
         return None
 
     def is_final(self, newest: BaseManifest) -> bool:

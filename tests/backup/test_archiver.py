@@ -346,9 +346,10 @@ def test_a_clock_that_jumps_ahead_prunes_nothing_and_is_reported(clock_error_s):
 def test_a_member_that_starts_with_a_clock_that_is_ahead_keeps_the_archive(clock_error_s):
     cluster = ArchivedCluster(1, backup_retention_s=7 * 24 * 3600.0).start()
     (machine,) = cluster.machines
-    for release, clock_error_s[0] in (("first", 0), ("second", 0), ("third", 10**8), ("fourth", 10**8)):
+    for number, ahead_s in enumerate((0, 0, 10**8, 10**8)):
         machine.crash()
-        cluster.backups.releases[machine.id] = release
+        clock_error_s[0] = ahead_s
+        cluster.backups.releases[machine.id] = f"release {number}"  # each makes a base
         cluster.start().write(2.0, pause_s=1.0)
         cluster.settle()
     assert cluster.timeline().choose(revision=2).revision == 2

@@ -1,5 +1,7 @@
 """The catalog says what an archive can restore, and chooses the files. Pruning keeps what it promises."""
 
+from dataclasses import replace
+
 import pytest
 
 from etcdpy.backup import catalog as catalog_module
@@ -11,7 +13,7 @@ from etcdpy.backup.format import Gap, Mark
 from etcdpy.backup.memory_store import MemoryStore
 from etcdpy.backup.retention import Retention, prune
 from etcdpy.backup.store import open_store
-from tests.backup.archives import SECOND, History, back_to, ranges, read_moment
+from tests.backup.archives import SECOND, History, back_to, base_state, ranges, read_moment
 from tests.support.groups import sized
 
 OTHER_ID = "00000000000000bb"
@@ -218,6 +220,14 @@ def test_a_clock_that_is_ahead_costs_one_day_of_the_retention(now, later_bases, 
         history.base(second)
     prune(history.archive, history.id, Retention(now * SECOND, 70 * SECOND, 10 * SECOND))
     assert history.catalog().bases[0].index == first
+
+
+def test_a_base_from_a_clock_that_is_behind_does_not_replace_those_within_the_retention():
+    history = History()
+    history.base(10)
+    history.base(100)
+    history.archive.write_base(history.timeline, replace(base_state(101), time_ns=0), [b"snapshot"])
+    assert prune(history.archive, history.id, back_to(50)) == 0
 
 
 def test_nothing_is_pruned_for_a_damaged_base():

@@ -74,7 +74,7 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
                 "backup-not-pruned",
                 f"{member.label} keeps failing to remove old files of the backup, so the archive grows.",
                 "The log line `backup failed` has the error. Check that the credentials may delete files, "
-                "and run `etcdpyutl backup verify URL`: nothing is removed before a damaged base.",
+                "and run `etcdpyutl backup verify URL`: a damaged base also stops the removal.",
                 (member.id,),
             )
 
