@@ -144,16 +144,38 @@ def test_states_and_results_are_equal(replicas):
     assert all(outcomes["SimpleTxn", error] for error in ("NoSpace", "LeaseNotFound")), outcomes
 
 
-def test_missing_record_ends_the_member_on_both_paths(replicas):
-    """As a refusal, it would leave this member without a write that the others have made."""
-    request = pb.TxnRequest(
-        compare=[pb.Compare(key=b"a", target=pb.Compare.VALUE, value=b"v")],
-        success=[pb.RequestOp(request_put=pb.PutRequest(key=b"b"))],
-    )
-    for replica, form in zip(
-        replicas, (decode_body("txn", request.SerializeToString()), request), strict=True
-    ):
-        _, revision, _ = replica.apply("put", pb.PutRequest(key=b"a", value=b"v"))
-        replica.backend.delete(Bucket.KEY, encode_revision(revision))
-        with pytest.raises(BackendCorrupt, match="no record at revision"):
-            replica.apply("txn", form)
+GUARDED_BY_VALUE = pb.TxnRequest(
+    compare=[pb.Compare(key=b"a", target=pb.Compare.VALUE, value=b"v")],
+    success=[pb.RequestOp(request_put=pb.PutRequest(key=b"b"))],
+)
+
+
+@pytest.mark.parametrize(
+    ("kind", "reading"),
+    [
+        ("txn", GUARDED_BY_VALUE),
+        ("txn", decode_body("txn", GUARDED_BY_VALUE.SerializeToString())),
+        ("put", pb.PutRequest(key=b"a", prev_kv=True)),
+        ("put", pb.PutRequest(key=b"a", ignore_value=True)),
+    ],
+    ids=["general txn", "fast txn", "prev_kv", "ignore_value"],
+)
+def test_missing_record_ends_the_member(replicas, kind, reading):
+    """If this member refused the request, it would lack a write that the other members make."""
+    replica = replicas[0]
+    _, revision, _ = replica.apply("put", pb.PutRequest(key=b"a", value=b"v"))
+    replica.backend.delete(Bucket.KEY, encode_revision(revision))
+    with pytest.raises(BackendCorrupt, match="no record at revision"):
+        replica.apply(kind, reading)
+
+
+def test_only_the_first_write_uses_the_entry_of_a_compare(replicas):
+    store = replicas[0].state.store
+    txn = store.begin()
+    assert txn.current_before_write(b"a") is None
+    txn.put(b"a", b"1")
+    txn.put(b"a", b"2")
+    assert store.current(b"a").version == 2
+    assert txn.delete_key(b"a")
+    txn.end()
+    assert store.counts.total == 0

@@ -139,6 +139,9 @@ class Applier:
             index: the index of the entry.
             needs_response: whether the response is used. If not, data that only it needs is not read.
             rows_max: the request may be interrupted after so many rows.
+
+        Raises:
+            BackendCorrupt: a record that the request reads is missing.
         """
         self.kind_name, self.rows = name, 0
         kind = self.kinds.get(name)
@@ -154,6 +157,9 @@ class Applier:
             self._fits = quota.fits_any_request or not kind.needs_space or quota.fits(request)
             self._needs_response = needs_response and self._fits
             response = kind.apply(request)
+        except CorruptStore as error:
+            # If this member refused the request, it would lack a write that the other members make.
+            raise damaged(self._store.backend.path, str(error)) from error
         except (ServerError, MvccError, LeaseError, AuthError) as error:
             return self._finish(kind, None, error)
         return self.resume(rows_max) if response is None else self._finish(kind, response, None)
@@ -229,9 +235,6 @@ class Applier:
         txn = self._store.begin()
         try:
             return fast_apply_txn(txn, self._lessor, request, self._needs_response)
-        except CorruptStore as error:
-            # No refusal: the other members have the record, and may write.
-            raise damaged(self._store.backend.path, str(error)) from error
         finally:
             self._end(txn)
 
