@@ -67,7 +67,7 @@ class WriteTxn:
         self._changes = 0
         self._metrics = store.metrics
         self._operations = 0
-        # See `current_before_write`. Valid until the first change.
+        # The last key that `current_before_write` has looked up, and its entry. Valid until the first change.
         self._found_key = b""
         self._found_entry: bytes | None = None
 

@@ -115,7 +115,10 @@ def encode_kvs(kvs: list[bytes]) -> list[bytes]:
 
 
 def encode_stream_chunk(header: bytes, kvs: list[bytes], tail: bytes) -> list[bytes]:
-    """Encode a RangeStreamResponse as parts. Large key-values are not copied, small ones once."""
+    """Encode a RangeStreamResponse as parts. The key-values are copied only if they are small on average.
+
+    `header` and `tail` (see `range_tail`) are empty, except in the last message of a stream.
+    """
     parts = kv_fields(kvs)
     size = total_size(parts)
     parts.insert(0, b"%b%b%b" % (_TAG_RANGE_RESPONSE, encode_varint(len(header) + size + len(tail)), header))

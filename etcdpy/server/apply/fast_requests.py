@@ -10,7 +10,7 @@ fast path covers
 
 The decoders return None for all other requests, malformed ones included. The general path, which has to give
 the same results, is the message's own decoder, then `request_checks`, then `server.apply.txn`;
-`tests/server/test_fast_requests.py` compares the two with generated requests.
+`tests/server/test_fast_requests.py` and `test_fast_applying.py` compare the two with generated requests.
 
 They accept only the canonical form (`rpc.grpc.request_decoding`), so the bytes of a client that they accept
 may be copied into the log. Usual encoders write that form: fields in ascending order, varints as short as

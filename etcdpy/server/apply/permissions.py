@@ -49,7 +49,8 @@ class PermissionChecks:
                 self._auth.check_read(info, simple.key)
                 readable = simple.key
             for operation in (request.success, request.failure):
-                if operation is not None and operation != readable:  # most read the key that they compare
+                # Most Txns read the key that they compare, and that key has just been checked.
+                if operation is not None and operation != readable:
                     self._check_simple(info, operation)
             return
         checked_leases: set[int] = set()
