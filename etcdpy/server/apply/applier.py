@@ -157,9 +157,9 @@ class Applier:
             self._fits = quota.fits_any_request or not kind.needs_space or quota.fits(request)
             self._needs_response = needs_response and self._fits
             response = kind.apply(request)
-        except CorruptStore as error:
+        except CorruptStore as damage:  # not `error`: compiled, a name has only one type
             # If this member refused the request, it would lack a write that the other members make.
-            raise damaged(self._store.backend.path, str(error)) from error
+            raise damaged(self._store.backend.path, str(damage)) from damage
         except (ServerError, MvccError, LeaseError, AuthError) as error:
             return self._finish(kind, None, error)
         return self.resume(rows_max) if response is None else self._finish(kind, response, None)
