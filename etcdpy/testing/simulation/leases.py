@@ -12,6 +12,7 @@ from etcdpy.lease.lessor import NEVER
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.proposals import Result
 from etcdpy.testing.simulation.checkers import Violation
+from etcdpy.testing.simulation.machine import STEP_S_MAX
 from etcdpy.testing.simulation.peers import CALL_DELAY_S_MAX, CALL_TIMEOUT_S
 
 if TYPE_CHECKING:
@@ -24,8 +25,10 @@ ATTEMPTS = 12
 TTLS_S = (1, 2, 2, 4)
 # Share of the attempts after which a client stops renewing its lease.
 LEAVES = 0.03
-# The leader must revoke an expired lease within this time.
+# The leader must revoke an expired lease within this time, plus that of the steps for the leases before it.
 END_S = 0.5
+# A step of revocations takes turns with one that applies them.
+REVOKING_STEP_S = 2 * STEP_S_MAX
 
 
 class LeaseClient:
@@ -64,6 +67,8 @@ class LeaseClient:
         self._is_kept = False
         self._is_exact = is_exact
         self._renews_at: Process | None = None
+        self._revoked_before: dict[int, int] = {}
+        """By member: how many leases it had revoked when this one was last seen before its end."""
         self.stopped = False
 
     def act(self, _: object = None) -> None:
@@ -186,5 +191,9 @@ class LeaseClient:
         waited_s = (
             now - max(lease.expires_at, process.machine.paused_until) - process.member.lease_extension_s
         )
-        if waited_s > END_S and not lease.has_expired:
+        member, revoked = process.member, lessor.metrics.revoked
+        if waited_s <= 0:
+            self._revoked_before[member.member_id] = revoked
+        others = max(revoked - self._revoked_before.get(member.member_id, revoked), 0)
+        if waited_s > END_S + REVOKING_STEP_S * others / self._world.rows_max and not lease.has_expired:
             raise Violation(f"{lease} expired {waited_s:.1f} s ago and was not revoked")
