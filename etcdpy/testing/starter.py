@@ -83,7 +83,8 @@ class StartedProcess:
 
     def send_signal(self, which: signal.Signals) -> None:
         """Send a signal; nothing happens if the process has ended."""
-        self._starter.send(do="signal", pid=self.pid, signal=int(which))
+        if self.returncode is None:  # otherwise another member may have the id by now
+            self._starter.send(do="signal", pid=self.pid, signal=int(which))
 
     def kill(self) -> None:
         """Kill the process with SIGKILL."""
@@ -220,6 +221,7 @@ class Helper:
         if not pid:
             self._run_member(order)
         self._running.add(pid)
+        self._codes.pop(pid, None)  # that of an earlier member with the same id
         return pid
 
     def _run_member(self, order: dict[str, Any]) -> NoReturn:
@@ -247,21 +249,21 @@ class Helper:
             os._exit(code)
 
     def _signal(self, order: dict[str, Any]) -> None:
-        self._reap()
         if order["pid"] in self._running:
             os.kill(order["pid"], order["signal"])
 
     def _wait(self, order: dict[str, Any]) -> int | None:
         deadline = time.monotonic() + order["seconds"]
         while True:
-            self._reap()
+            self._reap(order["pid"])
             left = deadline - time.monotonic()
             if order["pid"] not in self._running or left <= 0:
                 return self._codes.get(order["pid"])
             signal.sigtimedwait({signal.SIGCHLD}, left)
 
-    def _reap(self) -> None:
-        for pid in list(self._running):
+    def _reap(self, pid: int) -> None:
+        """Take the exit code if the member has ended. Only then can the system use its id again."""
+        if pid in self._running:
             ended, status = os.waitpid(pid, os.WNOHANG)
             if ended:
                 self._running.remove(pid)

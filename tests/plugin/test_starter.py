@@ -7,10 +7,11 @@ import signal
 import subprocess
 import threading
 from typing import TYPE_CHECKING
+from unittest.mock import Mock
 
 import pytest
 
-from etcdpy.testing.starter import Starter, StarterFailed, can_fork
+from etcdpy.testing.starter import Helper, StartedProcess, Starter, StarterFailed, can_fork
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -58,6 +59,23 @@ def test_member_can_be_paused_and_killed(starter: Starter, tmp_path: Path) -> No
     process.kill()
     thread.join(TIMEOUT_S)
     assert exit_codes == [-signal.SIGKILL]
+
+
+def test_member_with_the_process_id_of_an_earlier_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Linux has 32,768 ids by default, which a long test run uses several times."""
+    system = Mock(fork=lambda: 7, waitstatus_to_exitcode=os.waitstatus_to_exitcode)
+    monkeypatch.setattr("etcdpy.testing.starter.os", system)
+    orders = Helper(Mock())._orders
+    starter = Mock(send=lambda **order: orders[order["do"]](order))
+
+    earlier = StartedProcess(starter, starter.send(do="launch"))
+    system.waitpid.return_value = (7, signal.SIGKILL)
+    assert earlier.poll() == -signal.SIGKILL
+    later = StartedProcess(starter, starter.send(do="launch"))
+    system.waitpid.return_value = (0, 0)
+    assert later.poll() is None
+    earlier.kill()
+    system.kill.assert_not_called()
 
 
 def test_closing_the_starter_ends_members_and_removes_directories(tmp_path: Path) -> None:
