@@ -356,8 +356,12 @@ class TimelineCatalog:
     def _check_link(self, previous: SegmentHeader | None, header: SegmentHeader) -> None:
         if previous is None or previous.last_index + 1 != header.first_index:
             return
-        is_linked = header.previous_digest in ("", previous.digest) or any(
-            one.digest == header.previous_digest for one in self._headers_up_to(previous.last_index)
+        # A slow member may upload segments again after they were pruned, with other boundaries and digests.
+        may_be_replaced = bool(self.bases) and previous.last_index < self.bases[0].index
+        is_linked = (
+            may_be_replaced
+            or header.previous_digest in ("", previous.digest)
+            or any(one.digest == header.previous_digest for one in self._headers_up_to(previous.last_index))
         )
         if not is_linked or header.revision_before != previous.revision_after:
             raise DamagedError(

@@ -257,3 +257,15 @@ def test_interrupted_pruning_leaves_what_is_listed_restorable(deletions):
             read_moment(catalog, revision=mark.revision)
     assert not catalog.problems
     assert prune(history.archive, history.id, back_to(90)) == 8 - deletions
+
+
+def test_segments_that_a_slow_member_uploads_again_after_pruning_damage_nothing():
+    history = History()
+    history.base(5)
+    history.log(6, 45)
+    history.base(30)
+    assert prune(history.archive, history.id, back_to(40))
+    history.log(6, 25, step=5)
+    catalog = history.catalog()
+    catalog.check_headers()
+    assert (catalog.problems, ranges(catalog)) == ({}, [(30, 45)])
