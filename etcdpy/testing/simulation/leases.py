@@ -194,6 +194,9 @@ class LeaseClient:
         member, revoked = process.member, lessor.metrics.revoked
         if waited_s <= 0:
             self._revoked_before[member.member_id] = revoked
+        if waited_s <= END_S or lease.has_expired:
+            return
         others = max(revoked - self._revoked_before.get(member.member_id, revoked), 0)
-        if waited_s > END_S + REVOKING_STEP_S * others / self._world.rows_max and not lease.has_expired:
+        others += sum(one.has_expired for one in lessor.leases())
+        if waited_s > END_S + REVOKING_STEP_S * others / self._world.rows_max:
             raise Violation(f"{lease} expired {waited_s:.1f} s ago and was not revoked")

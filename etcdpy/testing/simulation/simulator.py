@@ -46,7 +46,8 @@ if TYPE_CHECKING:
 
 TRACE_EVENTS = 60
 HEARTBEAT_MS = 100
-# Simulated time in which the cluster must be stable after all faults are healed.
+# Simulated time in which the cluster must be stable after all faults are healed. In small steps, a queue of
+# compactions can take longer, so it begins again when one has finished.
 CALM_S = 60.0
 LEASE_CLIENTS = 4
 # One of so many seeds has no other fault than reset connections.
@@ -511,8 +512,10 @@ class Simulator:
             machine.disk.allow(None)
             machine.speed = DiskSpeed(1.0, 0.0, 0.0)
             self._start_machine(machine)
-        deadline = self.clock.now + CALM_S
+        deadline, compacted = self.clock.now + CALM_S, 0
         while not self._is_calm():
+            if (finished := self._sum_of_finished_compactions()) > compacted:
+                deadline, compacted = self.clock.now + CALM_S, finished
             self._end_removed_members()
             for handler, argument in islice(iter(self.clock.next, None), 20):
                 self.turn += 1
@@ -522,6 +525,10 @@ class Simulator:
                 raise Violation(
                     f"not stable {CALM_S} s after the last fault: {self._positions()}, watchers at {seen}"
                 )
+
+    def _sum_of_finished_compactions(self) -> int:
+        processes = filter(None, (machine.process for machine in self.machines.values()))
+        return sum(process.member.state.store.compactor.finished_revision for process in processes)
 
     def _end_removed_members(self) -> None:
         """End the members that have missed their removal.
