@@ -78,13 +78,20 @@ class Members:
 
     def move_leader(self, target: ClusterMember) -> None:
         """Make a member the leader."""
-        status = self.connect(target.client_port).call(
-            "/etcdserverpb.Maintenance/Status", [pb.StatusRequest()]
-        )
-        request = pb.MoveLeaderRequest(targetID=pb.StatusResponse.FromString(status[0]).header.member_id)
-        self.connect(self.cluster.leader().client_port).call(
-            "/etcdserverpb.Maintenance/MoveLeader", [request]
-        )
+        self._call_leader("Maintenance/MoveLeader", pb.MoveLeaderRequest(targetID=self._id_of(target)))
+
+    def remove(self, member: ClusterMember) -> None:
+        """Remove a follower. If it were only killed, the others would dial it ten times a second."""
+        self._call_leader("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=self._id_of(member)))
+        self.cluster.kill(member)
+
+    def _id_of(self, member: ClusterMember) -> int:
+        connection = self.connect(member.client_port)
+        (status,) = connection.call("/etcdserverpb.Maintenance/Status", [pb.StatusRequest()])
+        return pb.StatusResponse.FromString(status).header.member_id
+
+    def _call_leader(self, method: str, request: Message) -> None:
+        self.connect(self.cluster.leader().client_port).call(f"/etcdserverpb.{method}", [request])
 
 
 @contextmanager
@@ -166,7 +173,7 @@ def three(directory: Path, python: str) -> Iterator[Case]:
         yield from members.cases("leader", here.put, here.txn, here.single_put, here.get, here.renewal)
         members.move_leader(other)
         # Now each batch waits for the counted member, so it cannot fall behind and join two of them.
-        members.cluster.kill(third)
+        members.remove(third)
         yield from members.cases("follower", there.put, there.txn, there.single_put)
         yield from members.cases(
             "forwarding", here.put, here.txn, here.get, here.renewal, here.page, here.event
