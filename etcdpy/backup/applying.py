@@ -81,10 +81,10 @@ def offline_state(backend: Backend, lease_ttl_min_s: int) -> State:
     return build_state(config, backend, _OfflinePlatform())
 
 
-def apply_entries(state: State, entries: Iterable[Entry], *, index_max: int = NO_LIMIT) -> None:
+def apply_entries(state: State, entries: Iterable[Entry]) -> None:
     """Apply one list of entries with a `Replayer`, and finish."""
     replayer = Replayer(state)
-    replayer.apply(entries, index_max=index_max)
+    replayer.apply(entries)
     replayer.finish()
 
 
@@ -105,14 +105,11 @@ class Replayer:
         self._rows = 0  # that long ranges have visited since the last removal of compacted records
         self._live_bytes = state.backend.live_bytes  # after that removal
 
-    def apply(
-        self, entries: Iterable[Entry], *, index_max: int = NO_LIMIT, revision_max: int = NO_LIMIT
-    ) -> None:
+    def apply(self, entries: Iterable[Entry], *, revision_max: int = NO_LIMIT) -> None:
         """Apply the entries after `state.backend.consistent_index`, and advance that.
 
         Args:
             entries: consecutive entries. Those that the state contains already are skipped.
-            index_max: the last entry to apply.
             revision_max: stop as soon as the store has this revision.
 
         Raises:
@@ -123,7 +120,7 @@ class Replayer:
         for entry in entries:
             if entry.index <= index:
                 continue
-            if index >= index_max or store.revision >= revision_max:
+            if store.revision >= revision_max:
                 break
             assert entry.index == index + 1, f"applying {entry.index} after {index}"
             if entry.type:  # NORMAL is 0

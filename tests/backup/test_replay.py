@@ -48,7 +48,7 @@ def entries_of(*requests):
 
 def check_each_step(recording, state):
     for name, point in recording.points.items():
-        apply_entries(state, recording.entries, index_max=point.mark.index)
+        apply_entries(state, [entry for entry in recording.entries if entry.index <= point.mark.index])
         assert Content.of_state(state) == point.content, name
         assert (state.store.revision, state.store.hash_kv().hash) == (point.mark.revision, point.hash), name
     assert state.membership.cluster_version.short == "3.7"
