@@ -285,7 +285,7 @@ class Backend(Layers):
             self._submit_frozen(done)
 
     def stop_waiting(self) -> None:
-        """Give up the flush that has found the disk full, and fail. Does nothing during an attempt."""
+        """Mark the backend as failed if a flush waits for disk space. Does nothing while it is retried."""
         if self._postponed is not None and self._flush_job is not None:
             self.fail(self._flush_job.error or BackendError("the database cannot be written"))
 
@@ -326,7 +326,7 @@ class Backend(Layers):
         return write
 
     def _make_room(self, copy: Copy | None) -> bool:
-        """Free disk space after a write has failed for lack of it. Return False if there was none to free.
+        """Delete a file that is not needed, because the disk is full. Return False if there is none.
 
         The first call removes the unfinished copy of a defragmentation, and the next one the spare file.
         """

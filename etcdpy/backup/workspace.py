@@ -56,10 +56,10 @@ def _default_parent() -> Path:
     if chosen := os.environ.get("TMPDIR"):
         return Path(chosen)
     writable = [path for path in USUAL_PLACES if os.access(path, os.W_OK | os.X_OK)]
-    return max(writable, key=_room, default=Path())
+    return max(writable, key=_free_bytes, default=Path())
 
 
-def _room(directory: Path) -> int:
+def _free_bytes(directory: Path) -> int:
     volume = volume_of(directory)
     return 0 if volume is None else volume.available_bytes
 

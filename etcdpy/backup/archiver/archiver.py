@@ -125,7 +125,7 @@ class Archiver:
         self._bases.close()
 
     def _give_up(self, error: Exception) -> None:
-        """Leave the backup to the other members. The state of this archiver may be wrong."""
+        """Stop archiving on this member after an unexpected exception. The other members continue."""
         if self._environment.raises_bugs:
             raise error
         self.is_uploader = False
@@ -224,7 +224,7 @@ class Archiver:
     # One round.
 
     def _maybe_begin(self) -> None:
-        """Look for the timeline once the member has announced its URLs in the log.
+        """Start archiving, as soon as the entry in which the member announces its URLs is applied.
 
         That entry is in no other history, so a new timeline can be recognised by it.
         """

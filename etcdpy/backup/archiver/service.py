@@ -133,7 +133,7 @@ class DaemonWorker:
 
 
 def _check_room(config: Config, directory: Path | None, size_bytes: int) -> None:
-    """Raise StoreError if writing `size_bytes` to the archive would take room that the member needs.
+    """Raise StoreError if writing `size_bytes` to the archive would leave the member too little space.
 
     That can only happen if the archive's directory is on the volume of the database or of the log.
     """

@@ -36,7 +36,7 @@ SILENCE_S_MIN: Final = 30.0
 
 
 class Attempt:
-    """A transaction that is on its way, and the writes to its keys since it was put together.
+    """A transaction of the rollback without a response yet, and the watched writes to its keys.
 
     Attributes:
         first_writes: by key, the revision of the first of these writes.
