@@ -1,6 +1,6 @@
 """The version of this package, and the etcd version that members report."""
 
-__version__ = "0.1.0"
+__version__ = "0.4.0"
 
 # The etcd release that etcdpy is compatible with: in Status, `/version` and the header X-Server-Version.
 ETCD_VERSION = "3.7.5"
