@@ -76,7 +76,8 @@ class HttpClient:
     ) -> ClientResponse:
         """Send a request and return the complete response, of at most `bytes_max` or `RESPONSE_BYTES_MAX`.
 
-        If an idle connection turns out to be closed, the request is repeated on a new one.
+        If a pooled connection closes without a response, the server may or may not have handled the request.
+        Only a GET is then sent again, because it changes nothing. A POST may carry a client's write.
 
         Raises:
             OSError: there was no response, or none within `seconds` (TimeoutError).
@@ -91,7 +92,7 @@ class HttpClient:
                         self._failed_urls.discard(url)
                         return response
                     except ConnectionError:
-                        if is_new or connection.status:
+                        if is_new or connection.status or method != "GET":
                             raise
                     finally:
                         self._release(url, connection)

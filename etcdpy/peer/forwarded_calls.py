@@ -4,6 +4,9 @@ Requests wait here for a connection, so that a pause of the leader does not open
 Renewals go to an etcdpy leader in batches (`server.renewal_batches`). A leader that does not know the path of
 batches takes one renewal per request, like all other requests. When the leader changes, the requests on their
 way are cancelled and sent to the new one, because the former leader may be frozen.
+
+Repeating is harmless for each of these requests: a second renewal only extends the lease, LeaseTimeToLive
+only reads, and a second promotion is refused because the member is no learner any more.
 """
 
 from __future__ import annotations

@@ -3,7 +3,8 @@
 Streams are opened by the receiver. We request two streams from the other member and read its messages from
 the responses. It requests the same from us, and `listener` attaches those responses here as writers. A
 message for which there is no stream goes through the pipeline, as a POST request of its own. Sending never
-waits: if a queue is full, the message is dropped and reported to raft, which sends it again.
+waits: if a queue is full, the message is dropped and reported to raft. No message is sent twice, because a
+repeated proposal would be applied twice. Raft itself recovers from the loss of the other kinds.
 """
 
 from __future__ import annotations

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import TYPE_CHECKING
 
 import pytest
@@ -64,6 +65,32 @@ async def test_idle_connections_are_reused() -> None:
         assert {response.status for response in await asyncio.gather(*several)} == {200}
         await client.close()
         await wait_until(lambda: not server.http.connections)
+
+
+@pytest.mark.parametrize(("method", "copies"), [("GET", 2), ("POST", 1), ("PUT", 1), ("DELETE", 1)])
+def test_only_a_get_is_repeated_when_its_response_is_lost(method: str, copies: int) -> None:
+    received = []
+
+    async def lose_second_response(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.suppress(asyncio.IncompleteReadError):
+            while True:
+                received.append((await reader.readuntil(b"\r\n\r\n")).split()[1])
+                if len(received) == 2:
+                    return
+                writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
+
+    async def test() -> None:
+        server = StreamServer(lose_second_response)
+        url = await server.start()
+        client = HttpClient()
+        await client.request(method, url, "/first", seconds=SECONDS)
+        with pytest.raises(ConnectionError) if copies == 1 else contextlib.nullcontext():
+            await client.request(method, url, "/second", seconds=SECONDS)
+        assert received.count(b"/second") == copies
+        await client.close()
+        await server.stop()
+
+    asyncio.run(test())
 
 
 @on_both_loops
