@@ -13,12 +13,14 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from etcdpy.auth import NO_USER, AuthInfo, AuthOldRevision, UserEmpty
+from etcdpy.auth import NO_USER, AuthError, AuthInfo, AuthOldRevision, UserEmpty
+from etcdpy.proto.rpc_pb2 import DeleteRangeRequest, LeaseRevokeRequest
 
 if TYPE_CHECKING:
     from etcdpy.proto.rpc_pb2 import TxnRequest
     from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.member_view import MemberView
+    from etcdpy.server.space.delete_size import DeletingRequest
 
 # Gateways add this to the metadata of every forwarded call.
 GATEWAY_MARK = "grpcgateway-accept"
@@ -81,6 +83,25 @@ def check_txn_read(member: MemberView, call: Call, request: TxnRequest) -> None:
     info = auth_info(member, call)
     member.state.permissions.check_txn(info, request)
     _check_revision(member, info)
+
+
+def may_delete(member: MemberView, call: Call, request: DeletingRequest) -> bool:
+    """Return whether the caller has all permissions for a request, according to this member's state.
+
+    Raises:
+        InvalidAuthToken: the token is invalid.
+    """
+    info, permissions = auth_info(member, call), member.state.permissions
+    try:
+        if isinstance(request, DeleteRangeRequest):
+            permissions.check_delete(info, request)
+        elif isinstance(request, LeaseRevokeRequest):
+            permissions.check_revoke(info, request)
+        else:
+            permissions.check_txn(info, request)
+    except AuthError:
+        return False
+    return True
 
 
 def check_lease(member: MemberView, call: Call, lease_id: int) -> None:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from mypy_extensions import mypyc_attr
 
 from etcdpy.rpc.grpc.errors import to_rpc_error
-from etcdpy.rpc.grpc.permissions import auth_info
+from etcdpy.rpc.grpc.permissions import auth_info, may_delete
 from etcdpy.rpc.grpc.request_decoding import encode_canonical
 from etcdpy.rpc.grpc.response_encoding import HeaderEncoder
 
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.member_view import MemberView
     from etcdpy.server.proposals import Done, Response, Result
+    from etcdpy.server.space.delete_size import DeletingRequest
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -34,6 +35,16 @@ class Service:
     def respond(self, call: Call, response: Response, revision: int) -> None:
         """Send a response whose header is unset, with the header in front."""
         call.reply(self.header(revision) + response.SerializeToString())
+
+    def check_room_to_delete(self, call: Call, request: DeletingRequest) -> None:
+        """Raise NoRoomToDelete if the caller may delete the keys, but the volumes are too full for that.
+
+        The check reads the keys and its error depends on them, so it is skipped for other callers. Their
+        request is proposed as in etcd, and fails when it is applied.
+        """
+        member = self._member
+        if not member.state.auth.is_enabled or may_delete(member, call, request):
+            member.check_room_to_delete(request)
 
     def propose(self, call: Call, kind: str, request: Message, done: Done | None = None) -> None:
         """Propose a request to the cluster; while auth is enabled, in the name of the caller.

@@ -94,7 +94,7 @@ class KV(Service):
         request = decode_request(DeleteRangeRequest, data)
         check_delete(request)
         if request.range_end:
-            self._member.check_room_to_delete(request)
+            self.check_room_to_delete(call, request)
         self.propose(call, "delete_range", request)
 
     def compact(self, call: Call, data: bytes) -> None:
@@ -225,7 +225,7 @@ class KV(Service):
             read = partial(self._read_txn, call, request)
             self._run_read(call, read, is_serializable=is_txn_serializable(request))
         else:
-            member.check_room_to_delete(request)
+            self.check_room_to_delete(call, request)
             self.propose(call, "txn", request, partial(self._send_txn_result, call))
 
     def _check_space(self, request: SizedRequest) -> None:

@@ -78,7 +78,7 @@ class Lease(Service):
         request = decode_request(LeaseRevokeRequest, data)
         if self._member.state.auth.is_enabled:
             user_info(self._member, call)
-        self._member.check_room_to_delete(request)
+        self.check_room_to_delete(call, request)
         self.propose(call, "lease_revoke", request)
 
     def keep_alive(self, call: Call, data: bytes) -> None:
