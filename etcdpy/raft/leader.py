@@ -321,7 +321,7 @@ def tick(core: Core) -> None:
             return
     if core.heartbeat_elapsed >= core.config.heartbeat_ticks:
         core.heartbeat_elapsed = 0
-        broadcast_heartbeat(core, core.reads.newest_context)
+        broadcast_heartbeat(core)
     postponed = core.early.postponed_transfer
     if postponed is not None:
         core.early.postponed_transfer = None
@@ -336,10 +336,12 @@ def _check_quorum(core: Core) -> bool:
     return is_active
 
 
-def broadcast_heartbeat(core: Core, context: bytes) -> None:
+def broadcast_heartbeat(core: Core) -> None:
     """Send heartbeats to all members, also to learners and in every progress state, to prevent elections."""
+    context = core.reads.begin_round()
     for id_, progress in core.tracker.progress_by_id.items():
         if id_ == core.id:
+            progress.echoed_round = core.reads.sent_round
             continue
         # Above `match` the follower's log may differ, so it must not commit anything there.
         commit = min(progress.match, core.log.committed)
@@ -355,8 +357,12 @@ def _handle_heartbeat_response(core: Core, message: Message) -> None:
     # state probe gets an empty append; its response moves it to replicate.
     if progress.match < core.log.last_index or progress.state is ProgressState.PROBE:
         maybe_send_append(core, message.from_, progress, allow_empty=True)
-    if message.context:
-        _count_read_acknowledgement(core, message)
+    echoed = core.reads.round_of(message.context)
+    if echoed > progress.echoed_round:
+        progress.echoed_round = echoed
+        if echoed > core.reads.confirmed_round:
+            for read in core.reads.confirm(core.tracker.echoed_round()):
+                _respond_to_read(core, read.request, read.index)
 
 
 # ---- linearizable reads
@@ -378,15 +384,8 @@ def _confirm_read(core: Core, request: Message) -> None:
     if core.tracker.is_only_voter(core.id):
         _respond_to_read(core, request, core.log.committed)
         return
-    core.reads.add(core.log.committed, request, core.id)
-    broadcast_heartbeat(core, request.entries[0].data)
-
-
-def _count_read_acknowledgement(core: Core, message: Message) -> None:
-    acks = core.reads.acknowledge(message.from_, message.context)
-    if acks and core.tracker.vote_result(acks) is VoteResult.WON:
-        for read in core.reads.release_to(message.context):
-            _respond_to_read(core, read.request, read.index)
+    core.reads.add(core.log.committed, request)
+    broadcast_heartbeat(core)
 
 
 def _respond_to_read(core: Core, request: Message, index: int) -> None:

@@ -1,55 +1,64 @@
-"""Queue of linearizable reads that wait until a quorum confirms the leader (ReadIndex, thesis 6.4).
+"""Numbered rounds of heartbeats, and the linearizable reads that wait for them (ReadIndex, thesis 6.4).
 
-The leader notes its commit index when a read is requested, and sends heartbeats with the request's context.
-When a quorum has returned the context, this request and all before it are confirmed.
+Each heartbeat has the number of its round as its context, and followers echo it. When a quorum has echoed a
+round, no other leader had been elected when the round began. A read notes the commit index and waits for the
+next round. The requester's own context cannot serve for this: requests are repeated, and a late response to
+the heartbeat of the first copy would confirm the second.
 """
 
-from dataclasses import dataclass, field
+from collections import deque
+from dataclasses import dataclass
+from typing import Final
 
 from .messages import Message
+
+CONTEXT_BYTES: Final = 8
 
 
 @dataclass(slots=True)
 class PendingRead:
-    """A read, its index, and the members that have returned its context."""
+    """A read, its index, and the first round that began after it was requested."""
 
     request: Message
     index: int
-    acks: dict[int, bool] = field(default_factory=dict)
+    round: int
 
 
 class ReadQueue:
-    """Pending reads by context, oldest first."""
+    """The rounds of one member and its pending reads, oldest first. The numbers continue across terms.
+
+    Attributes:
+        sent_round: the latest round that has begun.
+        confirmed_round: the latest round that a quorum has echoed.
+    """
 
     def __init__(self) -> None:
-        self._pending: dict[bytes, PendingRead] = {}
+        self.sent_round = 0
+        self.confirmed_round = 0
+        self._pending: deque[PendingRead] = deque()
 
-    @property
-    def newest_context(self) -> bytes:
-        """Context for the next heartbeat. Confirming the newest read confirms all."""
-        return next(reversed(self._pending)) if self._pending else b""
+    def begin_round(self) -> bytes:
+        """Begin a round and return the context of its heartbeats."""
+        self.sent_round += 1
+        return self.sent_round.to_bytes(CONTEXT_BYTES, "big")
 
-    def add(self, index: int, request: Message, own_id: int) -> None:
-        """Queue a request, acknowledged by this member.
+    def round_of(self, context: bytes) -> int:
+        """Return the round that a response echoes, 0 if this member has not sent such a context."""
+        number = int.from_bytes(context, "big")
+        return number if len(context) == CONTEXT_BYTES and number <= self.sent_round else 0
 
-        A context that is pending already is not added again.
-        """
-        context = request.entries[0].data
-        if context not in self._pending:
-            self._pending[context] = PendingRead(request, index, {own_id: True})
+    def add(self, index: int, request: Message) -> None:
+        """Queue a request until the next round is confirmed."""
+        self._pending.append(PendingRead(request, index, self.sent_round + 1))
 
-    def acknowledge(self, from_: int, context: bytes) -> dict[int, bool]:
-        """Add a member's acknowledgement. Return those of all members, or none if the read is not pending."""
-        read = self._pending.get(context)
-        if read is None:
-            return {}
-        read.acks[from_] = True
-        return read.acks
-
-    def release_to(self, context: bytes) -> list[PendingRead]:
-        """Remove and return the reads up to and including `context`."""
-        count = list(self._pending).index(context) + 1
-        return [self._pending.pop(key) for key in list(self._pending)[:count]]
+    def confirm(self, number: int) -> list[PendingRead]:
+        """Record that a quorum has echoed a round. Remove and return the reads that this confirms."""
+        self.confirmed_round = max(self.confirmed_round, number)
+        confirmed = []
+        while self._pending and self._pending[0].round <= number:
+            confirmed.append(self._pending.popleft())
+        return confirmed
 
     def clear(self) -> None:
+        """Drop the pending reads."""
         self._pending.clear()

@@ -96,6 +96,15 @@ class ProgressTracker:
             index = min(index, outgoing)
         return index
 
+    def echoed_round(self) -> int:
+        """Return the latest round of heartbeats that a quorum has echoed."""
+        progress_by_id = self.progress_by_id
+        number = majority_index([progress_by_id[id_].echoed_round for id_ in self.voters])
+        if self.voters_outgoing:
+            outgoing = majority_index([progress_by_id[id_].echoed_round for id_ in self.voters_outgoing])
+            number = min(number, outgoing)
+        return number
+
     def vote_result(self, votes: Mapping[int, bool]) -> VoteResult:
         """A joint configuration has to win both votes. It loses if either is lost."""
         results = (majority_vote(self.voters, votes), majority_vote(self.voters_outgoing, votes))
@@ -170,6 +179,7 @@ class Progress:
     """
 
     __slots__ = (
+        "echoed_round",
         "inflights",
         "is_active",
         "is_flow_paused",
@@ -190,6 +200,7 @@ class Progress:
         self.is_flow_paused = False  # probe: an append is in flight; replicate: the window is full
         self.pending_snapshot = 0
         self.sent_commit = 0
+        self.echoed_round = 0  # the latest round of heartbeats that it has answered in this term
 
     @property
     def is_paused(self) -> bool:
@@ -200,7 +211,7 @@ class Progress:
         self.match = 0
         self.next = last_index + 1
         self.is_active = False
-        self.sent_commit = 0
+        self.sent_commit = self.echoed_round = 0
         self._enter(ProgressState.PROBE)
 
     def become_probe(self) -> None:

@@ -19,6 +19,11 @@ def cluster(**options: Any) -> Network:
     return network
 
 
+def echo(round_: int, from_: int = 2) -> Message:
+    """Return the response to a heartbeat of member 1."""
+    return Message(MessageType.HEARTBEAT_RESP, from_=from_, to=1, term=1, context=round_.to_bytes(8, "big"))
+
+
 # ---- 6.4: read-only queries without a log entry
 
 
@@ -42,7 +47,7 @@ def test_the_leader_exchanges_heartbeats_with_a_majority_before_it_responds() ->
     assert network.members[1].reads == []
     network.heal()
     network.isolate(3)
-    network.tick(1)  # the next heartbeat carries the context again
+    network.tick(1)  # any later heartbeat confirms it
     network.settle()
     assert network.members[1].reads == [ReadState(1, b"r1")]
 
@@ -54,7 +59,7 @@ def test_an_acknowledgement_of_a_newer_read_confirms_all_older_ones_in_order() -
         network[1].read_index(context)
     network.settle()
     network.heal()
-    network[1].step(Message(MessageType.HEARTBEAT_RESP, from_=2, to=1, term=1, context=b"r2"))
+    network[1].step(echo(2))
     network.turn(1)
     assert [read.context for read in network.members[1].reads] == [b"r1", b"r2"]
     network.tick(1)
@@ -62,23 +67,51 @@ def test_an_acknowledgement_of_a_newer_read_confirms_all_older_ones_in_order() -
     assert [read.context for read in network.members[1].reads] == [b"r1", b"r2", b"r3"]
 
 
-def test_acknowledgements_of_learners_and_of_unknown_contexts_are_ignored() -> None:
+@pytest.mark.parametrize("context", [b"", b"r1", b"\x01", (2).to_bytes(8, "big"), (1).to_bytes(9, "big")])
+def test_acknowledgements_of_learners_and_of_unknown_contexts_are_ignored(context: bytes) -> None:
     network = Network((1, 2), learners=(3,))
     network.elect(1)
     network.isolate(2)
     network[1].read_index(b"r1")
     network.settle()
-    network[1].step(Message(MessageType.HEARTBEAT_RESP, from_=2, to=1, term=1, context=b"other"))
+    network[1].step(Message(MessageType.HEARTBEAT_RESP, from_=2, to=1, term=1, context=context))
     network.settle()
     assert network.members[1].reads == []
-
-
-def test_a_context_that_is_requested_twice_gets_one_response() -> None:
-    network = cluster()
-    network[1].read_index(b"r1")
-    network[1].read_index(b"r1")
+    network[1].step(echo(1))
     network.settle()
     assert network.members[1].reads == [ReadState(1, b"r1")]
+
+
+def test_a_late_response_does_not_confirm_a_read_behind_a_repeated_request() -> None:
+    """Followers of etcd 3.5.1 repeat the context of a request."""
+    network = cluster()
+    network.isolate(1)
+    network[1].read_index(b"repeated")
+    network.turn(1)
+    network[1].step(echo(1, from_=2))
+    network[1].read_index(b"later")
+    network[1].read_index(b"repeated")
+    network[1].step(echo(1, from_=3))
+    network.settle()
+    assert network.members[1].reads == [ReadState(1, b"repeated")]
+
+
+def test_responses_to_different_rounds_confirm_the_earlier_one() -> None:
+    network = Network((1, 2, 3, 4, 5))
+    network.elect(1)
+    network.isolate(1)
+    network[1].read_index(b"r1")
+    network[1].read_index(b"r2")
+    network[1].step(echo(2, from_=2))
+    network[1].step(echo(1, from_=2))  # overtaken on its way
+    network.settle()
+    assert network.members[1].reads == []
+    network[1].step(echo(1, from_=3))
+    network.settle()
+    assert [read.context for read in network.members[1].reads] == [b"r1"]
+    network[1].step(echo(2, from_=4))
+    network.settle()
+    assert [read.context for read in network.members[1].reads] == [b"r1", b"r2"]
 
 
 @pytest.mark.parametrize("voters", [(1,), THREE])

@@ -301,7 +301,10 @@ def _shown(message: Message) -> str:
         words.append("rejected")
         if message.type is MessageType.APP_RESP:
             words.append(f"hint={message.reject_hint}/{message.log_term}")
-    words += [f"context={message.context.decode()}"] if message.context else []
+    if message.type in (MessageType.HEARTBEAT, MessageType.HEARTBEAT_RESP):
+        words.append(f"round={int.from_bytes(message.context, 'big')}")
+    elif message.context:
+        words.append(f"context={message.context.decode()}")
     words += [f"[{' '.join(map(_shown_entry, message.entries))}]"] if message.entries else []
     return " ".join(words)
 

@@ -195,11 +195,13 @@ def never_sync() -> Any:
 
 def heartbeat_commits_all() -> Any:
     """A heartbeat carries the leader's commit index, although the follower's log may not match up to it."""
+    original = leader.broadcast_heartbeat
 
-    def broadcast(core: Any, context: bytes) -> None:
-        for id_ in core.tracker.progress_by_id:
-            if id_ != core.id:
-                core.send(Message(MessageType.HEARTBEAT, to=id_, commit=core.log.committed, context=context))
+    def broadcast(core: Any) -> None:
+        original(core)
+        for message in core.messages:
+            if message.type is MessageType.HEARTBEAT:
+                message.commit = core.log.committed
 
     return patch.object(leader, "broadcast_heartbeat", broadcast)
 
