@@ -5,9 +5,9 @@ They stay followers meanwhile, so a false report changes nothing. A member votes
 only for such a request, and only if it has the same report. etcd does not know the context: it treats the
 request like any other, and its own candidates get no early votes.
 
-A leader that only looks dead may act as the leader for two more election timeouts. The winner has to allow
-for that (`RawNode.is_elected_early`). So that no successor comes too soon, it postpones a transfer of its
-leadership by one election timeout.
+A leader that only looks dead may act as the leader for two more election timeouts, and those of etcd and of
+earlier releases renew leases for that long. The winner has to allow for that (`RawNode.is_elected_early`). So
+that no successor comes too soon, it postpones a transfer of its leadership by one election timeout.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from .messages import (
     ReadState,
     Role,
 )
-from .tracker import Progress, ProgressState, VoteResult
+from .tracker import Progress, ProgressState
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -312,9 +312,11 @@ def report_snapshot(core: Core, id_: int, *, ok: bool) -> None:
 def tick(core: Core) -> None:
     core.heartbeat_elapsed += 1
     core.election_elapsed += 1
+    core.transfer_elapsed += 1
+    if core.transfer_elapsed >= core.config.election_ticks:
+        core.transferee = 0  # a transfer may take one election timeout; then proposals are taken again
     if core.election_elapsed >= core.config.election_ticks:
         core.election_elapsed = 0
-        core.transferee = 0  # a transfer may take one election timeout; then proposals are taken again
         if core.config.check_quorum and not _check_quorum(core):
             core.trace("lost_quorum")
             core.become_follower(core.term, 0)
@@ -409,7 +411,7 @@ def _handle_transfer(core: Core, message: Message) -> None:
     if core.early.guard_ticks:
         core.early.postponed_transfer = message
         return
-    core.election_elapsed = 0  # the transfer may take one election timeout from now on
+    core.transfer_elapsed = 0
     core.transferee = to
     core.trace("transfer_begins", to=to)
     if progress.match == core.log.last_index:

@@ -355,6 +355,16 @@ class RawNode:
         return self._core.role is Role.LEADER and self._core.early.is_candidate
 
     @property
+    def sent_round(self) -> int:
+        """The number of the latest round of heartbeats that this member has begun, in any term."""
+        return self._core.reads.sent_round
+
+    @property
+    def confirmed_round(self) -> int:
+        """The latest round that a quorum has echoed. No successor had been elected when it began."""
+        return self._core.reads.confirmed_round
+
+    @property
     def takes_proposals(self) -> bool:
         """Whether a proposal would be appended or forwarded: a leader is known and no transfer runs."""
         core = self._core

@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.server.inbox import PROPOSAL_OVERHEAD_BYTES
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdpy.raft.messages import Message
     from etcdpy.raft.raw_node import RawNode
 
@@ -21,33 +23,33 @@ HELD_BYTES_MAX: Final = 64 << 20
 
 
 class ForwardedProposals:
-    """PROP messages that wait until raft takes proposals again, for `ticks_max` ticks at most."""
+    """PROP messages that wait until raft takes proposals again, for `held_s_max` at most."""
 
-    def __init__(self, node: RawNode, ticks_max: int) -> None:
+    def __init__(self, node: RawNode, clock: Callable[[], float], held_s_max: float) -> None:
         self._node = node
-        self._ticks_max = ticks_max
-        self._ticks = 0
+        self._clock = clock
+        self._held_s_max = held_s_max
         self._bytes = 0
-        # Each message with the tick of its arrival.
-        self.held: deque[tuple[int, Message]] = deque()
+        # Each message with the time of its arrival.
+        self.held: deque[tuple[float, Message]] = deque()
 
     def step(self, message: Message) -> None:
         """Pass a PROP message to raft, now or later."""
         if not self.held and self._node.takes_proposals:
             self._node.step(message)
         elif self._bytes <= HELD_BYTES_MAX:
-            self.held.append((self._ticks, message))
+            self.held.append((self._clock(), message))
             self._bytes += _size_of(message)
 
     def release(self) -> None:
         """Pass the waiting messages to raft, if it takes them."""
+        self.expire()
         while self.held and self._node.takes_proposals:
             self._node.step(self._pop())
 
-    def tick(self) -> None:
+    def expire(self) -> None:
         """Drop the messages that have waited too long. Their clients may have got an error."""
-        self._ticks += 1
-        while self.held and self._ticks - self.held[0][0] > self._ticks_max:
+        while self.held and self._clock() - self.held[0][0] > self._held_s_max:
             self._pop()
 
     def _pop(self) -> Message:

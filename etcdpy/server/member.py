@@ -38,6 +38,7 @@ from etcdpy.server.leader_monitor import LeaderMonitor
 from etcdpy.server.linearizable_reads import ReadQueue
 from etcdpy.server.lost_proposals import LostProposals
 from etcdpy.server.proposals import PendingProposal, PendingProposals, Result
+from etcdpy.server.quorum_contact import QuorumContact
 from etcdpy.server.report import member_log
 from etcdpy.server.report.counters import MemberMetrics
 
@@ -132,14 +133,16 @@ class Member:
 
         self.applied_index = node.applied
         self.applied_term = node.term_at(node.applied) or 0
-        self.request_timeout_s = 5 + 2 * config.election_timeout_ms / 1000
+        election_s = config.election_timeout_ms / 1000
+        self.request_timeout_s = 5 + 2 * election_s
         self._prioritizes_revokes = config.features["PriorityRequest"]
         self._pending = PendingProposals(self.request_timeout_s)
         self._reads = ReadQueue(request_ids.next, self.request_timeout_s)
         self._leader_monitor = LeaderMonitor(self)
         self._lost = LostProposals(self, self._pending)
         self._inbox = Inbox(self._pending, self._lost.handed_over)
-        self._forwarded = ForwardedProposals(node, config.election_ticks)
+        self._forwarded = ForwardedProposals(node, clock, election_s)
+        self._quorum_contact = QuorumContact(node, election_s, config.election_ticks)
         self.committed = CommittedEntries(self, self._pending)
         self._transfers: list[tuple[int, float, Callable[[Exception | None], None]]] = []
         self.is_stopped = False
@@ -153,7 +156,6 @@ class Member:
         self.leader_found_at: float | None = None
         self._ticked_at = clock()
         self._late_s = LATE_HEARTBEATS * config.heartbeat_interval_ms / 1000
-        self._unconfirmed_pauses = 0
 
     # Properties for response headers, status and metrics.
 
@@ -180,19 +182,15 @@ class Member:
 
     @property
     def is_confirmed_leader(self) -> bool:
-        """Whether this member is the leader and a quorum has confirmed it since the process was last paused.
-
-        A leader that was paused may have a successor without knowing it yet.
-        """
-        return (
-            self.is_leader and not self._unconfirmed_pauses and self.clock() - self._ticked_at <= self._late_s
-        )
+        """Whether this member is the leader, and any successor will honour a renewal that it confirms now."""
+        return self.is_leader and self._quorum_contact.is_recent(self.clock())
 
     @property
     def lease_extension_s(self) -> float:
         """What this member adds to all leases as a new leader, because the former one may still renew them.
 
-        That can last two election timeouts. Before an ordinary election, the first of them has passed.
+        Leaders of this release do that for less than one election timeout (`server.quorum_contact`), those of
+        etcd and of earlier releases for two. Before an ordinary election, the first of them has passed.
         """
         return (2 if self.node.is_elected_early else 1) * self.config.election_timeout_ms / 1000
 
@@ -370,12 +368,13 @@ class Member:
     def tick(self) -> None:
         """Process timeouts. Called once in a heartbeat interval."""
         self._leader_monitor.report()
-        self.node.tick()
         now = self.clock()
-        self._check_heartbeats(now)
+        self._quorum_contact.mark(now)
+        self.node.tick()
+        self._count_late_heartbeats(now)
         self._pending.expire(now, self._timeout_error)
         self._lost.check()
-        self._forwarded.tick()
+        self._forwarded.expire()
         self._reads.expire(now)
         context = self._reads.retry(now)
         if context is not None:
@@ -384,22 +383,11 @@ class Member:
             self._check_transfers(now)
         self.background.tick(now)
 
-    def _check_heartbeats(self, now: float) -> None:
-        """Count heartbeats that were late because the process was paused or busy.
-
-        During a pause, another member may have become the leader. So a quorum has to confirm this one.
-        """
+    def _count_late_heartbeats(self, now: float) -> None:
+        """Count heartbeats that were late because the process was paused or busy."""
         last, self._ticked_at = self._ticked_at, now
         if now - last > self._late_s and self.is_leader:
             self.metrics.late_heartbeats += len(self.state.membership.members) - 1
-            self._unconfirmed_pauses += 1
-            self.confirm_leader(self._leadership_confirmed)
-
-    def _leadership_confirmed(self, error: Exception | None) -> None:
-        if error is not None and self.is_leader and not self.is_stopped:
-            self.confirm_leader(self._leadership_confirmed)
-        else:
-            self._unconfirmed_pauses -= 1
 
     def transfer_leadership(self, target_id: int, done: Callable[[Exception | None], None]) -> None:
         """Transfer leadership to another voter. Call `done` when it is the leader, or after a timeout."""

@@ -223,8 +223,8 @@ class MemberApi:
         """Call `here` if this member is the leader, else `otherwise`. `done` receives an error instead.
 
         A leader that was just elected waits until it has applied its first entry, which gives it the
-        deadlines of the leases. After a pause of the process, a quorum has to confirm the leader first,
-        because there may be a new one.
+        deadlines of the leases. A leader without recent contact to a quorum asks one first, because it may
+        have a successor. However long that takes, any successor is elected after the request was sent.
         """
         member = self._member
 

@@ -251,6 +251,27 @@ def test_a_transfer_is_aborted_after_an_election_timeout() -> None:
     assert network.members[2].applied_data == [b"x"]
 
 
+def test_transfers_do_not_keep_a_leader_without_a_quorum_in_office() -> None:
+    network = cluster()
+    network.isolate(1)
+    for tick in range(20):
+        network[1].transfer_leader(2 + tick % 2)
+        network.tick(1)
+        network.settle()
+    assert network[1].role is not Role.LEADER
+
+
+def test_a_transfer_gets_a_whole_election_timeout() -> None:
+    network = cluster()
+    network.isolate(3)
+    network.tick(1, 5)
+    network[1].transfer_leader(3)
+    for _ in range(9):
+        network.tick(1)
+        network.settle()
+    assert network[1].status().transferee == 3
+
+
 def test_a_leader_that_loses_its_term_forgets_the_transfer() -> None:
     network = cluster()
     network.isolate(3)

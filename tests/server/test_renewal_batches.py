@@ -4,7 +4,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server import renewal_batches as batches
-from tests.server.three_members import LEASE, TICK_S, ThreeMembers
+from tests.server.three_members import LEASE, ThreeMembers
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 
@@ -42,7 +42,7 @@ def test_after_a_pause_known_leases_do_not_wait_for_unapplied_entries(cluster):
     member.committed.add = lambda entries: None  # like a large entry that takes seconds
     member.propose("lease_grant", pb.LeaseGrantRequest(ID=8, TTL=TTL_S).SerializeToString(), lambda _: None)
     cluster.run_until(lambda: member.commit_index > member.applied_index)
-    cluster.pass_time(2.5 * TICK_S)
+    cluster.pass_time(member.config.election_timeout_ms / 1000)
     assert not member.is_confirmed_leader
     answer = renew(cluster, leader, batches.encode([8, LEASE]))
     assert answer == (200, batches.encode([batches.MUST_WAIT, TTL_S]))

@@ -57,7 +57,7 @@ class LeaseExpiry:
         if not lessor.is_primary:
             self._was_confirmed = True
             return
-        # After a pause, renewals wait until a quorum has confirmed the leader.
+        # Without recent contact to a quorum, renewals wait for one.
         is_confirmed = member.is_confirmed_leader
         blocked_s = 0.0 if is_confirmed or self._was_confirmed else now - self._checked_before
         self._was_confirmed = is_confirmed
