@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
 import pytest
@@ -22,7 +23,7 @@ from etcdpy.client import (
     rpcs,
 )
 from etcdpy.client import transaction as transactions
-from tests.support.waiting import wait_until
+from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -45,25 +46,26 @@ def start_thread(target: object) -> threading.Thread:
     return thread
 
 
+def is_waiting(entry) -> bool:
+    """Return whether a lock or election watches an older key."""
+    return entry._claim is not None and entry._claim.watch is not None and not entry.is_held
+
+
 # Locks.
 
 
 def test_lock_is_held_by_one_thread_at_a_time(sync_client: Client) -> None:
-    counter = {"inside": 0, "max": 0, "done": 0}
-
-    def work() -> None:
+    def work(_: int) -> None:
         for _ in range(5):
             with sync_client.lock("only") as lock:
-                counter["inside"] += 1
-                counter["max"] = max(counter["max"], counter["inside"])
+                # Other threads run during both calls, so a second holder would cause a lost update.
+                count = int(sync_client.get("count").value or b"0")
+                sync_client.put("count", str(count + 1))
                 assert lock.is_held
-                counter["inside"] -= 1
-                counter["done"] += 1
 
-    threads = [start_thread(work) for _ in range(4)]
-    for thread in threads:
-        thread.join(TIMEOUT_S)
-    assert counter == {"inside": 0, "max": 1, "done": 20}
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(work, range(4)))
+    assert sync_client.get("count").value == b"20"
     assert sync_client.get(prefix("only/")).count == 0
     assert sync_client.leases() == []
 
@@ -92,6 +94,8 @@ def test_next_waiter_gets_the_lock_when_the_holder_loses_its_lease(sync_client: 
     got = threading.Event()
     second = sync_client.lock("lost")
     thread = start_thread(lambda: second.acquire() and got.set())
+    eventually(lambda: is_waiting(second) or got.is_set())
+    assert not got.is_set()
     sync_client.revoke(int(first.key.rpartition(b"/")[2], 16))
     assert got.wait(TIMEOUT_S)
     thread.join(TIMEOUT_S)
@@ -109,10 +113,8 @@ def test_waiting_for_a_lock_fails_when_the_lease_is_lost(sync_client: Client) ->
             except LeaseNotFound as error:
                 caught.append(error)
 
-        with sync_client.watch(prefix("waiting/"), only="put", start_revision=1) as queue:
-            thread = start_thread(wait)
-            while next(queue).kv.lease != lease.id:
-                pass
+        thread = start_thread(wait)
+        eventually(lambda: is_waiting(waiter) or waiter.is_held)
         sync_client.revoke(lease)
         thread.join(TIMEOUT_S)
         assert len(caught) == 1
@@ -183,6 +185,8 @@ def test_leadership_passes_to_the_next_candidate(sync_client: Client) -> None:
     assert first.campaign("one")
     assert first_seen.wait(TIMEOUT_S)
     thread = start_thread(lambda: second.campaign("two"))
+    eventually(lambda: is_waiting(second) or second.is_held)
+    assert not second.is_held
     leader = second.leader()
     assert leader is not None
     assert (leader.value, leader.key) == (b"one", first.key)
@@ -228,6 +232,8 @@ def test_async_leadership_passes_to_the_next_candidate(either_server: Etcd) -> N
             waiting = asyncio.create_task(second.campaign("two"))
             async for kv in second.observe():
                 if kv.value == b"one":
+                    await wait_until(lambda: is_waiting(second) or waiting.done())
+                    assert not waiting.done()
                     await first.resign()
                 else:
                     assert kv.value == b"two"
@@ -244,11 +250,13 @@ def test_async_leadership_passes_to_the_next_candidate(either_server: Etcd) -> N
 
 def test_transaction_is_retried_after_a_conflict(sync_client: Client) -> None:
     sync_client.put("count", "0")
-    attempts = []
+    attempts, first_reads = [], threading.Barrier(4)
 
     def add(txn: Transaction) -> int:
         attempts.append(1)
         count = int(txn.get("count") or b"0") + 1
+        if len(attempts) <= 4:
+            first_reads.wait(TIMEOUT_S)  # all threads have read the same value
         txn.put("count", str(count))
         assert txn.get("count") == b"%d" % count
         return count
@@ -257,7 +265,7 @@ def test_transaction_is_retried_after_a_conflict(sync_client: Client) -> None:
     for thread in threads:
         thread.join(TIMEOUT_S)
     assert sync_client.get("count").value == b"40"
-    assert len(attempts) >= 40
+    assert len(attempts) > 40
 
 
 def test_transaction_reads_one_revision_and_its_own_writes(sync_client: Client) -> None:

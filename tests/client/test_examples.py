@@ -87,8 +87,10 @@ def test_job_runs_on_one_replica_and_moves_when_that_stops(start, shop):
     with shop.watch("report") as reports:
         replicas = {name: start("single_job.py", name) for name in ("one", "two")}
         eventually(lambda: len(shop.get(prefix("report-leader/"))) == 2)
-        next(reports)
-        replicas.pop(shop.election("report-leader").leader().value.decode()).stop()
+        leader, waiter = shop.get(prefix("report-leader/"), sort_by="create")
+        written = next(one for one in reports if one.revision > waiter.create_revision)
+        assert written.value.startswith(b"written by %s at" % leader.value)
+        replicas.pop(leader.value.decode()).stop()
         (remaining,) = replicas
         written = next(one for one in reports if f"by {remaining} at" in one.value.decode())
     # It wrote only after the other one had left.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import select
 import signal
 import subprocess
 import sys
@@ -62,6 +63,10 @@ class RunningCommand:
     def read_line(self) -> str:
         assert self._process.stdout is not None
         return self._process.stdout.readline().rstrip("\n")
+
+    def stays_silent(self) -> bool:
+        """Return whether the process prints nothing for a moment. Call it before the first `read_line`."""
+        return not select.select([self._process.stdout], [], [], 0.5)[0]
 
     def write(self, text: str) -> None:
         assert self._process.stdin is not None
@@ -128,6 +133,7 @@ def test_lock_of_one_program_excludes_the_other(candidate: Kind, tmp_path: Path,
             with run_in_background(second, server, "lock", "name") as waiter:
                 keys = watch_keys(server, "name/", count=2)
                 assert held in keys
+                assert waiter.stays_silent()
                 assert holder.interrupt() == 0
                 assert waiter.read_line() in keys - {held}
                 assert waiter.interrupt() == 0

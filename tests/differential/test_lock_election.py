@@ -152,7 +152,9 @@ def test_revoked_lease_releases_the_lock(locks: LockClient, name: bytes) -> None
     with locks.watching(name) as stream:
         waiting = locks.start(lk.LockRequest(name=name, lease=second))
         assert wait_for_events(stream, 1)
+    before = locks.client.revision()
     locks.client.call(pb.LeaseRevokeRequest(ID=first))
+    assert waiting.result().header.revision > before
     assert waiting.result().key == name + b"/%x" % second
 
 
@@ -184,7 +186,8 @@ def test_cancelled_lock_request_deletes_its_key(locks: LockClient, name: bytes, 
         assert wait_for_events(stream, 3)
         gone = stream.responses[-1].events[0]
         assert (gone.type, gone.kv.key) == (1, name + b"/%x" % second)
-    locks.call(lk.UnlockRequest(key=held.key))
+    unlocked = locks.call(lk.UnlockRequest(key=held.key))
+    assert staying.result().header.revision >= unlocked.header.revision
     assert staying.result().key == name + b"/%x" % third
 
 
@@ -240,6 +243,7 @@ def test_observer_of_an_election(locks: LockClient, name: bytes) -> None:
         assert wait_for_events(stream, 1)
     late = locks.observe(name)
     assert next(late).kv.value == b"b"
+    assert not candidate.done()
     locks.call(el.ResignRequest(leader=won.leader))
     following = candidate.result()
     for observer in (early, late):

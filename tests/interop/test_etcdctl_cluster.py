@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+import select
 import shlex
 import subprocess
 import sys
@@ -91,6 +92,10 @@ class RunningCommand:
         assert self._process.stdout is not None
         return self._process.stdout.readline().strip()
 
+    def stays_silent(self) -> bool:
+        """Return whether a process prints nothing for a moment. Call it before the first `read_line`."""
+        return not select.select([self._process.stdout], [], [], 0.1)[0]
+
     def __enter__(self) -> RunningCommand:
         self._kill_timer.start()
         return self
@@ -129,6 +134,7 @@ def test_only_one_client_holds_a_lock(etcdctl: Etcdctl) -> None:
         with etcdctl.start("lock mutex") as waiter:
             # The waiter has written its key, but prints nothing until the holder has released the lock.
             eventually(lambda: len(etcdctl("get --prefix mutex/ --keys-only").split()) == 2)
+            assert waiter.stays_silent()
             holder.__exit__()
             waiter_key = waiter.read_line()
             assert waiter_key.startswith("mutex/")
@@ -147,6 +153,7 @@ def test_next_candidate_is_elected_when_the_leader_leaves(etcdctl: Etcdctl) -> N
         assert listener.read_line() == "first"
         with etcdctl.start("elect chair second") as second:
             eventually(lambda: len(etcdctl("get --prefix chair/ --keys-only").split()) == 2)
+            assert second.stays_silent()
             first.__exit__()
             assert second.read_line().startswith("chair/")
             assert second.read_line() == "second"
