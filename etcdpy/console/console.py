@@ -123,6 +123,9 @@ class Console:
         """Run a call with the rights of its token."""
         call = GatewayCall(request.path, metadata_of(request.headers), request.remote, None)
         if name.startswith(_MEMBERS):
+            # The other member checks the rights. But only users may learn which members exist and respond.
+            if self._member.state.auth.is_enabled:
+                user_info(self._member, call)
             member_id, _, method = name.removeprefix(_MEMBERS).partition("/")
             return await self._member_calls.forward(member_id, method, body, token_of(call))
         if name == "activity":

@@ -169,7 +169,7 @@ def test_versions_are_listed_in_pages(etcd: Etcd, etcd_client: Client) -> None:
 def test_calls_need_the_rights_of_a_user(etcd: Etcd, etcd_client: Client) -> None:
     enable_auth(etcd_client)
     allowed, secret = ({"key": b64encode(key).decode()} for key in (b"/allowed/a", b"secret"))
-    for name in ("activity", "usage", "versions"):
+    for name in ("activity", "findings", "usage", "versions", "members/1/maintenance/status"):
         page = send(etcd, "POST", f"/console/{name}", allowed)
         assert json.loads(page.body)["message"] == "etcdserver: user name is empty"
     token = read_token(HTTPConnection(etcd.host, etcd.port, timeout=10), "alice")
