@@ -1,6 +1,6 @@
 """Implements `rpc.grpc.member_view`, the interface of a member for its client services.
 
-`propose` and `confirm_read` are methods of `Member`, used directly because every request calls them.
+`confirm_read` is a method of `Member`, used directly because every linearizable read calls it.
 Everything that is not about proposing and applying is implemented here or in the classes that are combined
 here.
 """
@@ -9,15 +9,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
+from etcdpy.auth import NO_USER, AuthError
 from etcdpy.cluster.version import Version, is_too_old
 from etcdpy.lease import LeaseError, LeaseNotFound
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import NOSPACE
+from etcdpy.server.apply.requests import decode_body
 from etcdpy.server.background.defragmentation import defragment
 from etcdpy.server.background.usage_scans import UsageScans
 from etcdpy.server.downgrade import Downgrades
-from etcdpy.server.errors import BadLeaderTransferee, NotLeader
+from etcdpy.server.errors import BadLeaderTransferee, NoSpace, NotLeader, ServerError
 from etcdpy.server.lease_lists import Listings, list_keys
 from etcdpy.server.proposals import Result
 from etcdpy.server.renewal_batches import MUST_WAIT, NOT_FOUND
@@ -26,6 +28,7 @@ from etcdpy.server.report.status import StatusReport
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.auth import AuthInfo
     from etcdpy.backend import BackendError
     from etcdpy.mvcc import HashKV
     from etcdpy.proto.usage_pb2 import UsageRequest
@@ -93,7 +96,7 @@ class MemberApi:
         self.state: State = member.state
         self.clock = member.clock
         self.metrics = member.metrics
-        self.propose = member.propose
+        self.propose = self._propose  # an attribute, because tracing replaces it
         self.propose_entry = member.propose_entry
         self.confirm_read = member.confirm_read
         self.authenticate = logins.authenticate
@@ -129,11 +132,34 @@ class MemberApi:
             self._is_capable = not is_too_old(Version.parse(ETCD_VERSION), version)
         return self._is_capable
 
+    def _propose(self, kind: str, data: bytes, done: Done, info: AuthInfo = NO_USER) -> None:
+        """Propose the request of a client, unless the volumes are too full for it."""
+        member = self._member
+        if member.is_short_of_disk:
+            try:
+                self._check_volumes(kind, data, info)
+            except (AuthError, ServerError) as error:
+                done(Result(error=error))
+                return
+        member.propose(kind, data, done, info)
+
+    def _check_volumes(self, kind: str, data: bytes, info: AuthInfo) -> None:
+        """Raise NoSpace if a request does not fit on the volumes. This may propose the NOSPACE alarm.
+
+        A request without permission fails first, with the error that applying it would give. Its caller must
+        not be able to raise the alarm, or to fill the log with entries that are refused.
+        """
+        state = self.state
+        request_kind, request = state.applier.kinds[kind], decode_body(kind, data)
+        # A signed token may be newer than the permissions that this member has applied.
+        if state.auth.is_enabled and info.revision <= state.auth.revision:
+            state.applier.check_allowed(request_kind, request, info)
+        if request_kind.needs_space and not self._member.background.space.volumes.admit(request):
+            raise NoSpace
+
     def has_space(self, request: SizedRequest) -> bool:
-        """Return whether the request fits into quota and volumes. If not, propose the NOSPACE alarm."""
+        """Return whether the request fits into the quota. If not, propose the NOSPACE alarm."""
         member, state = self._member, self.state
-        if member.is_short_of_disk and not member.background.space.volumes.admit(request):
-            return False
         if state.quota.fits_any_request or state.quota.fits(request):
             return True
         if not state.alarms.is_active(NOSPACE):

@@ -9,7 +9,7 @@ import pytest
 from etcdpy.backend.errors import VolumeFull
 from etcdpy.backend.volume import Volume
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.errors import NoRoomToDelete
+from etcdpy.server.errors import NoRoomToDelete, NoSpace
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.own_alarm import Cause
 from tests.server.space_cluster import SpaceCluster, count, logged
@@ -25,6 +25,15 @@ def set_free(process, data: int, wal: int | None = None) -> None:
     """Give a member a volume of 1 GB with so many free bytes, and maybe another one for its log."""
     volume = Volume(1, 1000 * MB, data)
     process.machine.volumes = {"snap": volume, "wal": volume if wal is None else Volume(2, 1000 * MB, wal)}
+
+
+def is_admitted(process, request: pb.PutRequest | pb.TxnRequest) -> bool:
+    """Propose a request like a client, and return whether it was not refused for lack of space."""
+    results = []
+    process.api.propose(
+        "put" if isinstance(request, pb.PutRequest) else "txn", request.SerializeToString(), results.append
+    )
+    return not (results and isinstance(results[0].error, NoSpace))
 
 
 def needed_leader() -> tuple[SpaceCluster, object]:
@@ -50,7 +59,7 @@ def test_a_full_volume_raises_no_alarm_while_the_others_have_a_quorum() -> None:
     leader = cluster.elect()
     set_free(leader, 0)
     cluster.run_for(5)
-    assert leader.api.has_space(PUT)
+    assert is_admitted(leader, PUT)
     assert not cluster.alarms()
 
 
@@ -68,14 +77,14 @@ def test_the_alarm_for_a_volume_stays_until_it_is_disarmed() -> None:
     cluster, leader = needed_leader()
     set_free(leader, 50 * MB)
     cluster.run_for(3)
-    assert leader.api.has_space(PUT)
+    assert is_admitted(leader, PUT)
     set_free(leader, 10 * MB)
     cluster.run_for(2)
     assert cluster.cause(leader) is Cause.VOLUME
-    assert not leader.api.has_space(PUT)
+    assert not is_admitted(leader, PUT)
     follower = next(one for one in cluster.others(leader) if one.member.state.alarms.active)
-    assert not follower.api.has_space(PUT), "its proposal would be written to the leader's log"
-    assert leader.api.has_space(pb.TxnRequest()), "it only reads"
+    assert not is_admitted(follower, PUT), "its proposal would be written to the leader's log"
+    assert is_admitted(leader, pb.TxnRequest()), "it only reads"
     cluster.propose(leader, "delete_range", pb.DeleteRangeRequest(key=b"key"))
     set_free(leader, 900 * MB)
     cluster.run_for(25)
@@ -83,8 +92,8 @@ def test_the_alarm_for_a_volume_stays_until_it_is_disarmed() -> None:
     assert count(leader, Action.RAISE_ALARM) == 1
     alarm = pb.AlarmRequest(action="DEACTIVATE", memberID=leader.member.member_id, alarm="NOSPACE")
     cluster.propose(leader, "alarm", alarm)
-    assert leader.api.has_space(PUT)
-    assert follower.api.has_space(PUT)
+    assert is_admitted(leader, PUT)
+    assert is_admitted(follower, PUT)
     cluster.propose(leader, "put", PUT)
 
 
@@ -93,9 +102,8 @@ def test_writes_between_two_ticks_cannot_fill_the_volume() -> None:
     set_free(leader, 30 * MB)
     cluster.run_for(3)
     put, admitted = pb.PutRequest(key=b"key", value=bytes(MB)), 0
-    while admitted < 30 and leader.api.has_space(put):
+    while admitted < 30 and is_admitted(leader, put):
         admitted += 1
-        leader.member.propose("put", put.SerializeToString(), lambda result: None)
     assert 2 < admitted < 10
 
 
@@ -106,7 +114,7 @@ def test_the_alarm_comes_before_a_segment_that_does_not_fit_on_the_volume_of_the
     storage, put = leader.runtime.storage, pb.PutRequest(key=b"key", value=bytes(50))
     left = storage.segment_room[0]
     assert not cluster.alarms()
-    while leader.api.has_space(put):
+    while is_admitted(leader, put):
         cluster.propose(leader, "put", put)
         before, left = left, storage.segment_room[0]
         assert 0 < left < before

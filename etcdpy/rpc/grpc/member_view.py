@@ -154,7 +154,7 @@ class MemberView(RoutedMember, Protocol):
 
         `kind` is the field of InternalRaftRequest, `data` the serialized request, which is written to the log
         unchanged, and `info` the caller while auth is enabled. Errors: Stopped, TooManyRequests,
-        RequestTooLarge, the timeouts, and those of applying the request.
+        RequestTooLarge, NoSpace if a volume is full, the timeouts, and those of applying the request.
         """
 
     def propose_entry(self, encode: Callable[[int], bytes], done: Done) -> None:

@@ -109,10 +109,10 @@ class Lease(Service):
     def leases(self, call: Call, data: bytes) -> None:
         """Respond with the ids of all leases that this member has applied."""
         member = self._member
+        if member.state.auth.is_enabled:
+            user_info(member, call)
         if self._awaits_leases(call, data, self.leases):
             return
-        if member.state.auth.is_enabled:
-            check_lease_keys(member, call, [])
         response, revision = LeaseLeasesResponse(), member.state.store.revision
         lessor = member.state.lessor
         pieces: list[bytes] = []

@@ -152,7 +152,7 @@ class Applier:
         self._index = index
         try:
             if self._alarms.active or self._auth.is_enabled:
-                self._check_allowed(kind, request, info)
+                self.check_allowed(kind, request, info)
             quota = self._quota
             self._fits = quota.fits_any_request or not kind.needs_space or quota.fits(request)
             self._needs_response = needs_response and self._fits
@@ -200,7 +200,7 @@ class Applier:
             kind.failed += 1
         return Result(None, error, self._store.revision)
 
-    def _check_allowed(self, kind: RequestKind, request: Any, info: AuthInfo) -> None:
+    def check_allowed(self, kind: RequestKind, request: Any, info: AuthInfo) -> None:
         """Raise an error if an alarm stops the request, or if the user lacks a permission."""
         if kind.writes and self._alarms.is_active(CORRUPT):
             raise Corrupt
