@@ -13,7 +13,7 @@ from itertools import accumulate, groupby, zip_longest
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from tests.faults.history import LEASE_PREFIX, Change, History, Operation, Outcome
+from tests.faults.history import LEASE_PREFIX, Change, History, LeaseEnd, Operation, Outcome, Promise
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -115,23 +115,36 @@ def check_watches(history: History) -> Iterator[str]:
 
 def check_leases(history: History) -> Iterator[str]:
     """No client learns of the end of a lease before the TTL has passed since a confirmed request was sent."""
-    return _early_ends(history, set(history.etcd_terms))
+    return iter(_early_ends(*_without_etcd(history)).values())
 
 
-def early_ends_under_etcd(history: History) -> list[str]:
-    """Return the leases that ended early only by the word of an etcd leader, which does not promise more."""
-    ours = set(check_leases(history))
-    return [text for text in _early_ends(history, set()) if text not in ours]
+def early_ends_caused_by_etcd(history: History) -> list[str]:
+    """Return the early ends that `check_leases` leaves out. `tests.faults.etcd_members` explains them."""
+    counted, revoked = _early_ends(*_without_etcd(history)), set(history.etcd_revocations)
+    return [
+        f"{'revoked by a former leader' if lease in revoked else 'answered in its term'}: {text}"
+        for lease, text in _early_ends(history.promises, history.lease_ends).items()
+        if lease not in counted
+    ]
 
 
-def _early_ends(history: History, ignored_terms: set[int]) -> Iterator[str]:
-    promises = sorted(history.promises, key=lambda one: one.sent_at + one.ttl)
-    longest = {one.lease: one for one in promises if one.term not in ignored_terms}
-    for end in sorted(history.lease_ends, key=attrgetter("seen_at")):
-        if end.term not in ignored_terms and (promise := longest.pop(end.lease, None)):
-            early_s = promise.sent_at + promise.ttl - end.seen_at
-            if early_s > 0:
-                yield f"a lease ended {early_s:.3f} s early: {promise}, {end}"
+def _without_etcd(history: History) -> tuple[list[Promise], list[LeaseEnd]]:
+    """Return the promises and ends of leases, except for the answers and late revocations of etcd."""
+    terms, revoked = set(history.etcd_terms), set(history.etcd_revocations)
+    return (
+        [one for one in history.promises if one.term not in terms],
+        [one for one in history.lease_ends if one.term not in terms and one.lease not in revoked],
+    )
+
+
+def _early_ends(promises: list[Promise], ends: list[LeaseEnd]) -> dict[int, str]:
+    longest = {one.lease: one for one in sorted(promises, key=lambda one: one.sent_at + one.ttl)}
+    found: dict[int, str] = {}
+    for end in sorted(ends, key=attrgetter("seen_at")):
+        promise = longest.get(end.lease)
+        if promise is not None and (early_s := promise.sent_at + promise.ttl - end.seen_at) > 0:
+            found.setdefault(end.lease, f"a lease ended {early_s:.3f} s early: {promise}, {end}")
+    return found
 
 
 def check_final_state(history: History) -> Iterator[str]:
@@ -157,13 +170,12 @@ CHECKERS = {
 def coverage(history: History) -> dict[str, int]:
     """Count the cases that the checkers depend on. A run in which one is 0 has proved too little."""
     outcomes = Counter((bool(one.writes), one.outcome) for one in history.operations)
-    etcd_terms = set(history.etcd_terms)
-    promised = {one.lease for one in history.promises if one.term not in etcd_terms}
+    promises, ends = _without_etcd(history)
     return {
         "acknowledged writes": outcomes[True, Outcome.OK],
         "writes with an unknown outcome": outcomes[True, Outcome.UNKNOWN],
         "reads": outcomes[False, Outcome.OK],
         "watch events": sum(map(len, history.watches.values())),
         "resumed watches": history.resumed_watches,
-        "ended leases": len(promised.intersection(one.lease for one in history.lease_ends)),
+        "ended leases": len({one.lease for one in promises} & {one.lease for one in ends}),
     }

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 import time
 from collections import Counter
 from dataclasses import dataclass
@@ -29,7 +28,6 @@ if TYPE_CHECKING:
 
 # Only a cluster that is stuck reaches this limit, also on a busy machine.
 RECOVERY_S_MAX = 90.0
-ETCD = re.compile(r"etcd-3\.")
 
 
 class Stuck(Exception):
@@ -124,8 +122,3 @@ class FaultyCluster(MixedCluster):
     async def _find_leader(self) -> Node | None:
         leaders = {(await node.direct.status()).leader for node in self.nodes}
         return next((node for node in self.nodes if leaders == {node.id}), None)
-
-    def etcd_terms(self) -> list[int]:
-        """Return the terms in which a member of etcd was the leader, according to its log."""
-        logs = [one.log_path.read_bytes() for one in self.members if ETCD.match(self.kind_of(one).name)]
-        return sorted(int(term) for log in logs for term in re.findall(rb"became leader at term (\d+)", log))

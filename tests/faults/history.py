@@ -79,6 +79,7 @@ class History:
         log: all changes, as a new watch without faults reports them after the run.
         contents, hashes: the keys and the result of HashKV of each member after the run.
         etcd_terms: the terms in which a member of etcd was the leader.
+        etcd_revocations: the leases that a member of etcd revoked after it had lost the leadership.
         faults: the start time and description of each fault.
     """
 
@@ -91,6 +92,7 @@ class History:
     contents: dict[str, list[Change]] = field(default_factory=dict)
     hashes: dict[str, int] = field(default_factory=dict)
     etcd_terms: list[int] = field(default_factory=list)
+    etcd_revocations: list[int] = field(default_factory=list)
     faults: list[tuple[float, str]] = field(default_factory=list)
 
     def save(self, path: Path) -> None:

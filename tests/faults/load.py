@@ -138,8 +138,11 @@ class Load:
     async def _renew(self, client: AsyncClient, lease: int, until: float) -> None:
         request = pb.LeaseKeepAliveRequest(ID=lease)
         while await self._pause() and (sent_at := time.monotonic()) < until:
+            # After a failover, a renewal can reach a member that has not learnt of the grant.
+            is_moved = len(client.endpoints) > 1 and self._rng.random() < 0.5
+            caller = client.at(self._rng.choice(client.endpoints)).within(0.3) if is_moved else client
             with contextlib.suppress(EtcdError):
-                response = await self._with_timeout(client).call(RENEW, request)
+                response = await self._with_timeout(caller).call(RENEW, request)
                 term = response.header.raft_term
                 if response.TTL <= 0:
                     self._history.lease_ends.append(LeaseEnd(lease, time.monotonic(), term))

@@ -26,6 +26,7 @@ from etcdpy.client import prefix
 from etcdpy.testing.cluster import MemberFailed
 from tests.faults import checkers
 from tests.faults.cluster import RECOVERY_S_MAX, FaultyCluster, Node, Stuck
+from tests.faults.etcd_members import leases_revoked_by_former_leaders, terms_led_by_etcd
 from tests.faults.history import LEASE_PREFIX, Change, History
 from tests.faults.load import Load, change_of, state_of
 from tests.faults.schedule import SCENARIOS, rounds, run_round
@@ -45,14 +46,17 @@ async def record(cluster: FaultyCluster, history: History, options: argparse.Nam
     async with cluster.serving(random.Random(options.seed)), load.running():
         deadline = time.monotonic() + options.seconds
         for scenario, rng in rounds(options.seed, options.scenarios):
-            await run_round(cluster, history, scenario, rng)
+            recovery_s = await run_round(cluster, history, scenario, rng)
+            started_at, description = history.faults[-1]
+            _print(f"{started_at:.1f} {description}; recovered in {recovery_s:.1f} s")
             if (overtime_s := time.monotonic() - deadline) >= 0:
-                history.etcd_terms = cluster.etcd_terms()
+                history.etcd_terms = list(terms_led_by_etcd(cluster))
                 if overtime_s > OVERTIME_S_MAX or all(checkers.coverage(history).values()):
                     break
         await load.stop_calls()
         await _read_final_state(cluster, history)
-        history.etcd_terms = cluster.etcd_terms()
+    history.etcd_terms = list(terms_led_by_etcd(cluster))
+    history.etcd_revocations = leases_revoked_by_former_leaders(cluster)
 
 
 async def _read_final_state(cluster: FaultyCluster, history: History) -> None:
@@ -113,8 +117,12 @@ def summarize(cluster: FaultyCluster, history: History) -> Iterator[str]:
     yield from _table(
         "checked", checkers.coverage(history) | totals | {"lease promises": len(history.promises)}
     )
-    for text in checkers.early_ends_under_etcd(history):
-        yield f"not counted, because the leader of that term was etcd: {text}"
+    for text in checkers.early_ends_caused_by_etcd(history):
+        yield f"caused by etcd: {text}"
+
+
+def _print(text: str) -> None:
+    print(text, flush=True)  # noqa: T201 - a program
 
 
 def _table(title: str, counts: Mapping[str, int]) -> list[str]:
@@ -133,6 +141,7 @@ def parse_options(arguments: Sequence[str]) -> argparse.Namespace:
     add("--program", default="etcdpy", help="path of the etcdpy program (that of this environment)")
     add("--scenarios", type=_split, default=list(SCENARIOS), help="only these:\n" + "\n".join(SCENARIOS))
     add("--directory", type=Path, help="where to create the run's directory, which is kept after a failure")
+    add("--keep", action="store_true", help="keep that directory also if the run passes")
     options = parser.parse_args(arguments)
     for given, known in ((options.etcd, GO_RELEASES), (options.scenarios, SCENARIOS)):
         if unknown := [one for one in given if one not in known]:
@@ -163,14 +172,13 @@ def main(arguments: Sequence[str]) -> int:
     except (Stuck, MemberFailed) as error:
         failures = [str(error)]
     lines = [*summarize(cluster, history), *(f"FAILED: {text}" for text in failures)]
-    if failures:
+    if failures or options.keep:
         history.save(directory / "history.txt")
         lines.append(f"logs, data and history.txt: {directory}")
-        lines.append(f"repeat with: python -m tests.faults.run {shlex.join(arguments)}")
     else:
         shutil.rmtree(directory)
-        lines.append("passed")
-    sys.stdout.write("\n".join(lines) + "\n")
+    lines.append(f"repeat with: python -m tests.faults.run {shlex.join(arguments)}" if failures else "passed")
+    _print("\n".join(lines))
     return 1 if failures else 0
 
 

@@ -170,15 +170,17 @@ def rounds(seed: int, scenarios: list[str]) -> Iterator[tuple[str, random.Random
             yield scenario, random.Random(rng.getrandbits(64))
 
 
-async def run_round(cluster: FaultyCluster, history: History, scenario: str, rng: random.Random) -> None:
-    """Move the leadership to a random member, apply a scenario, and wait until the cluster has recovered."""
+async def run_round(cluster: FaultyCluster, history: History, scenario: str, rng: random.Random) -> float:
+    """Move the leadership to a random member and apply a scenario. Return the seconds until recovery."""
     leader, wanted = await cluster.recover(), rng.choice(cluster.nodes)
     if wanted is not leader:
         await _move_leader(leader, wanted, 3)
     # Clients reconnect and get new leases. The duration also varies the phase of the leader's timers.
     await asyncio.sleep(rng.uniform(0.5, 1.5))
     await Round(cluster, await cluster.recover(), rng).run(scenario, history)
+    ended_at = time.monotonic()
     await cluster.recover()
+    return time.monotonic() - ended_at
 
 
 async def cancel(*tasks: asyncio.Task[None]) -> None:

@@ -132,8 +132,16 @@ def test_lease_lasts_for_its_ttl_after_the_last_renewal_was_sent(ends, expected)
 def test_only_promises_of_etcd_leaders_are_reported_without_failing():
     fields = {"promises": [Promise(7, 10.0, 2, 2), Promise(7, 11.0, 2, 3)], "etcd_terms": [3]}
     assert not failing(**fields, lease_ends=[LeaseEnd(7, 12.5)])
-    assert len(checkers.early_ends_under_etcd(History(**fields, lease_ends=[LeaseEnd(7, 12.5)]))) == 1
+    assert len(checkers.early_ends_caused_by_etcd(History(**fields, lease_ends=[LeaseEnd(7, 12.5)]))) == 1
     assert failing(**fields, lease_ends=[LeaseEnd(7, 11.5)]) == {"leases"}
+
+
+def test_late_revocation_by_etcd_excuses_only_that_lease():
+    promises, ends = [Promise(7, 10.0, 2, 2), Promise(8, 10.0, 2, 2)], [LeaseEnd(7, 11.0), LeaseEnd(8, 11.0)]
+    history = History(promises=promises, lease_ends=ends, etcd_revocations=[7])
+    (counted,), (excused,) = checkers.check_leases(history), checkers.early_ends_caused_by_etcd(history)
+    assert "lease=8" in counted
+    assert "lease=7" in excused
 
 
 def test_members_must_end_with_equal_hashes_and_the_keys_of_the_log():
