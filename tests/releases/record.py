@@ -1,7 +1,8 @@
 """Records the installed etcdpy as a release: `python -m tests.releases.record NAME`.
 
 The new folder `tests/releases/NAME` gets `surface.txt` (what the release offers and no earlier one did),
-`files.tar.xz` (a data directory and a snapshot) and `contents.json` (what the release read from them).
+`files.tar.xz` (a data directory and a snapshot), `contents.json` (what the release read from them),
+`version.txt`, and two backup archives in `plain-backup` and `encrypted-backup`.
 """
 
 from __future__ import annotations
@@ -11,7 +12,8 @@ import json
 import tempfile
 from pathlib import Path
 
-from tests.releases import stored_data, surface
+from etcdpy import __version__
+from tests.releases import stored_archive, stored_data, surface
 
 
 def main() -> None:
@@ -29,6 +31,9 @@ def main() -> None:
         stored_data.pack(Path(directory), folder / "files.tar.xz")
     (folder / "contents.json").write_text(json.dumps(contents, indent=1) + "\n")
     surface.write(folder / "surface.txt", facts.difference(*earlier))
+    (folder / "version.txt").write_text(f"{__version__}\n")
+    stored_archive.record(folder / "plain-backup", (False, False))
+    stored_archive.record(folder / "encrypted-backup", (True, True))
 
 
 if __name__ == "__main__":

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy import __version__
 from etcdpy.ctl import deprecated
 from tests.releases import python_names, surface
 
@@ -24,10 +25,16 @@ def offered() -> set[surface.Fact]:
 
 
 def test_releases_are_recorded() -> None:
-    assert {"71f7abd", "eadd071"} <= {release.name for release in surface.RELEASES}
+    assert {"71f7abd", "eadd071", "c9dae859"} <= {release.name for release in surface.RELEASES}
     facts = set().union(*(surface.read(release / "surface.txt") for release in surface.RELEASES))
     kinds = {subject.split()[0] for subject, _ in facts}
     assert kinds == {"command", "grpc", "http", "metrics", "programs", "pytest", "python"}
+
+
+@each_release
+def test_the_version_differs_from_that_of_each_release(release: Path) -> None:
+    """A backup makes a new base after an upgrade only if the version has changed."""
+    assert (release / "version.txt").read_text().strip() != __version__
 
 
 @each_release
