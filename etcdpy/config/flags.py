@@ -389,6 +389,9 @@ class SecurityFlags:
         "Skip the comparison of a peer's address with the SAN field of its certificate.",
         file_key=PEER_TLS + "skip-client-san-verification",
     )
+    strict_certificates: bool = flag(
+        BOOL, False, "Refuse the certificates and TLS files that etcd refuses, instead of logging a warning."
+    )
     self_signed_cert_validity: int = flag(UINT, 1, "Validity period of self-signed certificates in years.")
     cipher_suites: tuple[str, ...] = flag(
         STRING_LIST, (), "Supported TLS 1.2 cipher suites, separated by commas (empty is the default set)."

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from etcdpy.http1.name_lookups import find_addresses, find_names
 from etcdpy.tls.certificates import BadCertificate
 from etcdpy.tls.contexts import Connection, ReloadingContext, remote_address
+from etcdpy.tls.host_names import is_host_name
 from etcdpy.tls.identity import alternative_names
 from etcdpy.tls.settings import BadTls
 from etcdpy.tls.setups import LoggingObserver, peer_setups
@@ -172,7 +173,10 @@ class PeerTls:
         if not hosts:
             return False
         wildcards = tuple(host[1:] for host in hosts if host.startswith("*."))
-        names = [host for host in hosts if not host.startswith("*.")]
+        # etcd also accepts an address that is written as a host name, but only in its usual form.
+        if address in hosts:
+            return True
+        names = list(filter(is_host_name, hosts))
 
         async def has_listed_name() -> bool:
             return any(one in names or one.endswith(wildcards) for one in await self._resolver.names(address))

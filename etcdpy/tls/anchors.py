@@ -1,8 +1,9 @@
 """Chooses the one certificate that OpenSSL has to trust in order to accept a path that we have verified.
 
 Python cannot replace OpenSSL's verification. But OpenSSL asks little of a certificate that is explicitly
-trusted for a use, and nothing of the CAs above it. Normally that is the issuer of the leaf, so OpenSSL
-verifies the leaf once more, and all leaves of a CA share one context. An unusual leaf is trusted itself.
+trusted for a use, and nothing of the CAs above it. Normally that is the issuer of the leaf, without its
+extensions, which we have applied. So OpenSSL verifies the leaf's signature once more, and all leaves of a CA
+share one context. An unusual leaf is trusted itself.
 """
 
 from __future__ import annotations
@@ -13,20 +14,20 @@ from typing import TYPE_CHECKING
 from etcdpy.tls import chains, der
 from etcdpy.tls.files import encode_pem
 from etcdpy.tls.identity import name_key
-from etcdpy.tls.name_constraints import NAME_CONSTRAINTS_OID
 
 if TYPE_CHECKING:
     from etcdpy.tls.chains import CertificatePath, Usage
 
-_NETSCAPE_TYPE = bytes.fromhex("6086480186f8420101")
-_KEY_ID, _ISSUER_SERIAL, _REJECTED_USES = 0x80, 0x82, 0xA0
+_ISSUER_SERIAL, _REJECTED_USES = 0x82, 0xA0
+_VERSION_3 = (der.VERSION, b"\2\1\2")
+_ONLY_CA_TRUE = (der.EXTENSIONS, bytes.fromhex("300e300c0603551d13040530030101ff"))
 
 
 @functools.lru_cache(maxsize=256)  # callers connect again and again
 def choose_anchor(path: CertificatePath, usage: Usage) -> der.Certificate:
     """Return the issuer of the leaf, or the leaf if OpenSSL might refuse it below that issuer."""
     try:
-        return path[1] if len(path) > 1 and _is_usual(path[0], path[1], usage) else path[0]
+        return _as_plain_ca(path[1]) if len(path) > 1 and _is_usual(path[0], path[1], usage) else path[0]
     except ValueError:
         return path[0]
 
@@ -38,26 +39,34 @@ def anchor_pem(anchor: der.Certificate, usage: Usage, *, is_trusted: bool) -> by
     return encode_pem("TRUSTED CERTIFICATE", anchor.data + der.encode_element(der.SEQUENCE, marks))
 
 
+def _as_plain_ca(issuer: der.Certificate) -> der.Certificate:
+    """Return a copy whose only extension is CA:TRUE. OpenSSL does not verify the signature of an anchor."""
+    (_, signed), *signature = der.decode_sequence(issuer.data)
+    required = [one for one in der.decode_elements(signed) if one[0] != der.VERSION][:6]
+    fields = _join([_VERSION_3, *required, _ONLY_CA_TRUE])
+    return der.decode_certificate(
+        der.encode_element(der.SEQUENCE, _join([(der.SEQUENCE, fields), *signature]))
+    )
+
+
+def _join(elements: list[der.Element]) -> bytes:
+    return b"".join(der.encode_element(*one) for one in elements)
+
+
 def _is_usual(leaf: der.Certificate, issuer: der.Certificate, usage: Usage) -> bool:
-    key_usage = chains.key_usage(leaf)
+    key_usage = leaf.flags(der.KEY_USAGE)
     return (
         name_key(leaf.subject) != name_key(leaf.issuer)
-        and (key_usage is None or bool(key_usage & chains.DIGITAL_SIGNATURE))
+        and (key_usage is None or bool(key_usage & der.DIGITAL_SIGNATURE))
         and (
-            leaf.extension(chains.EXTENDED_KEY_USAGE) is None
-            or usage.value in chains.extended_key_usages(leaf)
+            leaf.extension(der.EXTENDED_KEY_USAGE) is None or usage.value in chains.extended_key_usages(leaf)
         )
-        and leaf.extension(_NETSCAPE_TYPE) is None
+        and leaf.extension(der.NETSCAPE_TYPE) is None
         and _names_its_issuer(leaf, issuer)
-        and (issuer.version == 3 or issuer.subject == issuer.issuer)
-        and issuer.extension(NAME_CONSTRAINTS_OID) is None  # OpenSSL applies them to the common name, too
     )
 
 
 def _names_its_issuer(leaf: der.Certificate, issuer: der.Certificate) -> bool:
     """Return whether the authority key identifier fits. It may name the CA's certificate before a renewal."""
-    value, key_id = leaf.extension(chains.ISSUER_KEY_ID), issuer.extension(chains.KEY_ID)
-    fields = {} if value is None else dict(der.decode_sequence(value))
-    if _KEY_ID in fields and key_id not in (None, der.encode_element(der.OCTET_STRING, fields[_KEY_ID])):
-        return False
+    fields = dict(leaf.sequence(der.ISSUER_KEY_ID))
     return _ISSUER_SERIAL not in fields or int.from_bytes(fields[_ISSUER_SERIAL]) == issuer.serial

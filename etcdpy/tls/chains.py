@@ -2,19 +2,22 @@
 
 They differ from OpenSSL's. Every CA with the issuer's name is tried, whatever the key identifiers say. The
 key usage of a leaf and Netscape's certificate type do not count, and anyExtendedKeyUsage allows all uses.
-Refusals are `BadCertificate`. Nothing here reads a clock, a file or a socket.
+The only exceptions are those in `flaws`. Refusals are `BadCertificate`.
+Nothing here reads a clock, a file or a socket.
 """
 
 from __future__ import annotations
 
-import re
 from enum import Enum
 from typing import TYPE_CHECKING
 
 from etcdpy.tls import der
 from etcdpy.tls.certificates import BadCertificate
-from etcdpy.tls.name_constraints import KINDS, NAME_CONSTRAINTS_OID, check_name_constraints, read_constraints
-from etcdpy.tls.signatures import check_signature, public_key
+from etcdpy.tls.flaws import find_flaws, is_unmarked_root
+from etcdpy.tls.identity import name_key
+from etcdpy.tls.name_constraints import check_name_constraints
+from etcdpy.tls.signatures import check_signature, check_strength, public_key
+from etcdpy.tls.syntax import check_critical_extensions, check_syntax
 
 if TYPE_CHECKING:
     import datetime
@@ -22,38 +25,6 @@ if TYPE_CHECKING:
 
 # Issuers that are tried for one chain. An honest one needs a few; each costs a signature check.
 CANDIDATES_MAX = 32
-
-KEY_ID, KEY_USAGE, BASIC_CONSTRAINTS, CRL_POINTS, POLICIES, POLICY_MAPPINGS = (
-    b"\x55\x1d" + bytes([last]) for last in (14, 15, 19, 31, 32, 33)
-)
-ISSUER_KEY_ID, POLICY_CONSTRAINTS, EXTENDED_KEY_USAGE, INHIBIT_ANY_POLICY = (
-    b"\x55\x1d" + bytes([last]) for last in (35, 36, 37, 54)
-)
-_ANY_POLICY = POLICIES + b"\0"
-_MAY_BE_CRITICAL = frozenset(
-    {KEY_USAGE, BASIC_CONSTRAINTS, CRL_POINTS, EXTENDED_KEY_USAGE}
-    | {POLICIES, POLICY_MAPPINGS, POLICY_CONSTRAINTS, INHIBIT_ANY_POLICY}
-)
-DIGITAL_SIGNATURE, CERTIFICATE_SIGNING = 0x80, 0x04
-_REQUIRE_POLICY = 0x80
-# What each string type may contain in a name: UTF8, Numeric, Printable, T61, IA5 and BMP.
-_STRINGS = {
-    tag: re.compile(pattern, re.DOTALL)
-    for tag, pattern in {
-        0x0C: ".*",
-        0x12: "[0-9 ]*",
-        0x13: "[A-Za-z0-9 '()+,./:=?*&-]*",
-        0x14: ".*",
-        0x16: "[\0-\x7f]*",
-        0x1E: ".*",
-    }.items()
-}
-
-_URI = re.compile(
-    r"(?P<scheme>[A-Za-z][A-Za-z0-9+.-]*:)?(//(?P<authority>[^/?#]*))?(?P<path>[^?#]*)"
-    r"(\?[^#]*)?(#(?P<fragment>.*))?"
-)
-_URI_HOST = re.compile(r"(\[[^] ]*\]|[^ \\^`{|}:]*)(:[0-9]*)?")
 
 # A certificate, its issuer, and so on. The last one is trusted.
 CertificatePath = tuple[der.Certificate, ...]
@@ -69,23 +40,37 @@ class Usage(Enum):
 def find_path(
     sent: Sequence[der.Certificate], trusted: Sequence[der.Certificate], usage: Usage, now: datetime.datetime
 ) -> CertificatePath:
-    """Return a valid path from the first certificate that was sent to a trusted one."""
+    """Return a path without flaws from the first certificate that was sent to a trusted one."""
+    path, flaws = find_tolerable_path(sent, trusted, usage, now)
+    if flaws:
+        raise BadCertificate(flaws[0])
+    return path
+
+
+def find_tolerable_path(
+    sent: Sequence[der.Certificate], trusted: Sequence[der.Certificate], usage: Usage, now: datetime.datetime
+) -> tuple[CertificatePath, tuple[str, ...]]:
+    """Return a path to a trusted certificate, and its flaws. A path without flaws is preferred."""
     leaf = sent[0]
+    for one in sent:
+        check_syntax(one)
+    check_critical_extensions(leaf)
+    public_key(leaf)
+    check_validity([leaf], now)
     search = _Search(sent[1:], trusted)
-    try:
-        _check_format(leaf)
-        public_key(leaf)
-        check_validity([leaf], now)
-    except ValueError as error:
-        raise BadCertificate(f"certificate {leaf} is malformed: {error}") from error
+    flawed = None
     for path in [(leaf,)] if leaf in trusted else search.extend((leaf,)):
         try:
-            check_restrictions(path, usage, now)
-            _check_policies(path)
+            _check_restrictions(path, usage, now)
+            flaws = tuple(find_flaws(path, sent))
+            if not flaws:
+                return path, ()
+            check_strength(path)
+            flawed = flawed or (path, flaws)
         except BadCertificate as error:
             search.refusal = error
-        else:
-            return path
+    if flawed is not None:
+        return flawed
     issuer = der.name_text(sent[-1].issuer)
     raise search.refusal or BadCertificate(
         f'certificate {leaf} is signed by an unknown authority: "{issuer}" is not among the trusted CAs'
@@ -103,7 +88,7 @@ def complete_chain(
     return chain
 
 
-def check_restrictions(path: Sequence[der.Certificate], usage: Usage, now: datetime.datetime) -> None:
+def _check_restrictions(path: Sequence[der.Certificate], usage: Usage, now: datetime.datetime) -> None:
     """Check the limits that the CAs have set: times, uses and names. These are never tolerated."""
     check_validity(path, now)
     try:
@@ -128,30 +113,23 @@ def check_validity(certificates: Iterable[der.Certificate], now: datetime.dateti
 
 def extended_key_usages(certificate: der.Certificate) -> list[bytes]:
     """Return the identifiers of the allowed uses; none if all are allowed. Raises `ValueError`."""
-    return [oid for _, oid in _sequence_of(certificate, EXTENDED_KEY_USAGE)]
-
-
-def key_usage(certificate: der.Certificate) -> int | None:
-    """Return the first eight bits of the key usage, None if there is none. Raises `ValueError`."""
-    value = certificate.extension(KEY_USAGE)
-    if value is None:
-        return None
-    ((_, bits),) = der.decode_elements(value)
-    return int.from_bytes(bits[1:2])
+    return [oid for _, oid in certificate.sequence(der.EXTENDED_KEY_USAGE)]
 
 
 class _Search:
     """A depth-first search for paths whose signatures and CA flags are right."""
 
     def __init__(self, intermediates: Sequence[der.Certificate], trusted: Sequence[der.Certificate]) -> None:
+        self._trusted = trusted
         self._pools = ((trusted, True), (intermediates, False))
         self._candidates_left = CANDIDATES_MAX
         self.refusal: BadCertificate | None = None
 
     def extend(self, path: CertificatePath) -> Iterator[CertificatePath]:
+        wanted = name_key(path[-1].issuer)
         for pool, is_trusted in self._pools:
             for issuer in pool:
-                if issuer.subject != path[-1].issuer or issuer in path or not self._candidates_left:
+                if not self._candidates_left or name_key(issuer.subject) != wanted or _is_in(issuer, path):
                     continue
                 self._candidates_left -= 1
                 if not self._is_issuer(issuer, path, is_trusted):
@@ -165,8 +143,11 @@ class _Search:
             self.refusal = self.refusal or error  # says less than the refusal of a real issuer
             return False
         try:
-            _check_format(issuer)
-            _check_authority(issuer, len(path) - 1, is_trusted)
+            check_syntax(issuer)
+            check_critical_extensions(issuer)
+            # Certificates before version 3 have no extensions, so the CA file alone makes them a CA.
+            is_root = is_trusted and (issuer.version < 3 or is_unmarked_root(issuer, self._trusted))
+            _check_authority(issuer, len(path) - 1, is_root)
         except BadCertificate as error:
             self.refusal = error
         except ValueError as error:
@@ -176,84 +157,22 @@ class _Search:
         return False
 
 
-def _check_authority(issuer: der.Certificate, intermediates_below: int, is_trusted: bool) -> None:
-    constraints = dict(_sequence_of(issuer, BASIC_CONSTRAINTS))
-    # Certificates before version 3 have no extensions, so the CA file alone makes them a CA.
-    if constraints.get(der.BOOLEAN) != b"\xff" and not (is_trusted and issuer.version < 3):
+def _is_in(certificate: der.Certificate, path: CertificatePath) -> bool:
+    """Return whether a path has this certificate, or another issue of it."""
+    return any(
+        (one.raw_subject, one.public_key, one.alternative_names)
+        == (certificate.raw_subject, certificate.public_key, certificate.alternative_names)
+        for one in path
+    )
+
+
+def _check_authority(issuer: der.Certificate, intermediates_below: int, is_root: bool) -> None:
+    constraints = issuer.sequence(der.BASIC_CONSTRAINTS)
+    if constraints[:1] != [(der.BOOLEAN, b"\xff")] and not is_root:
         raise BadCertificate(f"certificate {issuer} has signed another one, but lacks CA:TRUE")
-    usage = key_usage(issuer)
-    if usage is not None and not usage & CERTIFICATE_SIGNING:
+    usage = issuer.flags(der.KEY_USAGE)
+    if usage is not None and not usage & der.CERTIFICATE_SIGNING:
         raise BadCertificate(f"the CA {issuer} lacks the key usage keyCertSign")
-    limit = constraints.get(der.INTEGER)
+    limit = dict(constraints[:2]).get(der.INTEGER)
     if limit is not None and intermediates_below > int.from_bytes(limit, signed=True):
         raise BadCertificate(f"the path length of the CA {issuer} allows fewer intermediate CAs")
-
-
-def _check_format(certificate: der.Certificate) -> None:
-    """Raise `ValueError` for what Go does not parse, and for critical extensions that it does not know."""
-    extensions = certificate.extensions
-    if certificate.serial < 0:
-        raise ValueError("its serial number is negative")
-    if certificate.version > 3 or (extensions and certificate.version < 3):
-        raise ValueError("its version is wrong")
-    if len({one.oid for one in extensions}) < len(extensions):
-        raise ValueError("an extension is repeated")
-    for _, value in certificate.subject + certificate.issuer:
-        if value[0] not in _STRINGS or not _STRINGS[value[0]].fullmatch(der.decode_text(value)):
-            raise ValueError("a name has an unusual string type, or a character that its type forbids")
-    names = [(kind, name) for kind, name in certificate.alternative_names if kind in KINDS]
-    if not all(len(name) in (4, 16) if kind == der.IP_ADDRESS else name.isascii() for kind, name in names):
-        raise ValueError("an alternative name is invalid")
-    if not all(_is_uri(name.decode()) for kind, name in names if kind == der.URI):
-        raise ValueError("an alternative name is not a valid URI")
-    known = set(_MAY_BE_CRITICAL)
-    if names:
-        known.add(der.ALTERNATIVE_NAME_OID)
-    if all(kind in KINDS for group in read_constraints(certificate) for kind, _ in group):
-        known.add(NAME_CONSTRAINTS_OID)
-    if any(one.is_critical and one.oid not in known for one in extensions):
-        raise ValueError("it has a critical extension that is not supported")
-
-
-def _is_uri(text: str) -> bool:
-    """Return False for control characters, and for a scheme, escape, host or port that Go does not parse."""
-    parts = _URI.fullmatch(text)
-    if parts is None or re.search(r"[\0-\x1f\x7f]", text):
-        return False
-    authority, path = parts["authority"], parts["path"]
-    if authority is None and not path.startswith("/"):
-        if parts["scheme"]:
-            path = ""  # opaque, as in urn:x
-        elif ":" in path.partition("/")[0]:
-            return False
-    if re.search("%(?![0-9A-Fa-f]{2})", f"{authority or ''} {path} {parts['fragment'] or ''}"):
-        return False
-    host = (authority or "").rpartition("@")[2]
-    return not host or (_URI_HOST.fullmatch(host) is not None and all(host.split(".")))
-
-
-def _check_policies(path: CertificatePath) -> None:
-    """Refuse a path that requires a policy, unless all its certificates share one.
-
-    This is stricter than RFC 5280, which also follows mappings and counts the certificates to skip.
-    """
-    issued = path[:-1]
-    try:
-        if not any(_REQUIRE_POLICY in dict(_sequence_of(one, POLICY_CONSTRAINTS)) for one in issued):
-            return
-        lists = [
-            {oid for _, policy in _sequence_of(one, POLICIES) for _, oid in der.decode_elements(policy)[:1]}
-            for one in issued
-        ]
-    except ValueError as error:
-        raise BadCertificate(f"the chain of certificate {path[0]} is malformed: {error}") from error
-    wildcard = set() if any(one.extension(INHIBIT_ANY_POLICY) for one in issued) else {_ANY_POLICY}
-    candidates = set().union(*lists) - ({_ANY_POLICY} - wildcard)
-    is_shared = any(all(policies & {one, *wildcard} for policies in lists) for one in candidates)
-    if not is_shared or any(one.extension(POLICY_MAPPINGS) for one in issued):
-        raise BadCertificate(f"the chain of certificate {path[0]} requires a policy and has no common one")
-
-
-def _sequence_of(certificate: der.Certificate, oid: bytes) -> list[der.Element]:
-    value = certificate.extension(oid)
-    return [] if value is None else der.decode_sequence(value)

@@ -1,11 +1,10 @@
 """The TLS contexts of all ports and outgoing connections. They verify like etcd and follow changed files.
 
 `Connection` sees the other side's certificates through OpenSSL's message callback, before OpenSSL verifies
-them. If etcd's rules accept them, the connection moves to a context that trusts only their anchor (see
-`anchors`). Otherwise it moves to one with the whole CA file, where OpenSSL refuses them with the fitting
-alert, or accepts them, which is logged as a warning. Those contexts have no callback, so records cost nothing
-extra. The decision is made when the handshake ends, also for resumed sessions, and never rests on the
-callback.
+them. If the verifier accepts them, the connection moves to a context that trusts only their anchor (see
+`anchors`). Those contexts have no callback, so records cost nothing extra. Otherwise it stays in the one with
+the whole CA file, where OpenSSL usually refuses them with the fitting alert. The decision is the verifier's.
+It is made when the handshake ends, also for resumed sessions, and never rests on the callback or on OpenSSL.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from etcdpy.tls.alerts import explain
 from etcdpy.tls.anchors import anchor_pem, choose_anchor
 from etcdpy.tls.certificates import BadCertificate
 from etcdpy.tls.chains import complete_chain
-from etcdpy.tls.files import read_authorities, read_key_pair
+from etcdpy.tls.files import read_authorities, read_key_pair, refuse_flaw
 from etcdpy.tls.identity import RevocationLists
 from etcdpy.tls.settings import BadTls, configure_protocol
 from etcdpy.tls.verifier import Verifier, now
@@ -29,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.tls.settings import Setup
-    from etcdpy.tls.verifier import Chain, Verified
+    from etcdpy.tls.verifier import Chain
 
 # Contexts for anchors: one for each issuing CA and each unusual leaf. A new one takes about a millisecond.
 ANCHORS_MAX = 256
@@ -142,7 +141,10 @@ class _Generation:
         self, setup: Setup, revocations: RevocationLists | None, warn: Callable[[str], None]
     ) -> None:
         self._setup = setup
-        self._pair = None if setup.cert is None else read_key_pair(setup.cert, setup.key or setup.cert, warn)
+        on_flaw = refuse_flaw if setup.has_strict_files else warn
+        self._pair = (
+            None if setup.cert is None else read_key_pair(setup.cert, setup.key or setup.cert, on_flaw)
+        )
         self._anchors: dict[tuple[der.Certificate, bool], ssl.SSLContext] = {}
         self.verifier: Verifier | None = None
         self.first = self.last = self._create()
@@ -150,7 +152,7 @@ class _Generation:
             return
         use = der.CLIENT_AUTH if setup.is_server else der.SERVER_AUTH
         trusted = (
-            openssl.system_authorities(use) if setup.ca is None else read_authorities(setup.ca, warn, use)
+            openssl.system_authorities(use) if setup.ca is None else read_authorities(setup.ca, on_flaw, use)
         )
         self.verifier = Verifier(setup, trusted, revocations, warn)
         self.first = self._create()
@@ -208,7 +210,7 @@ class Connection(ssl.SSLObject):
         # Unlike the name that was dialed, `server_hostname` is in ASCII and has no dot at its end.
         self._host = (self.server_hostname or "") + ("." if host.endswith(".") else "")
         self._chain: Chain = ()
-        self._verified: Verified | None = None
+        self._flaws: tuple[str, ...] = ()
         self._chain_refusal = self._identity_refusal = ""
         self._failure: ssl.SSLError | None = None
         self.is_address_checked = False
@@ -252,13 +254,11 @@ class Connection(ssl.SSLObject):
             self._chain_refusal = str(error)
             return
         try:
-            if generation.verifier.needs_openssl(verified, self._host):
-                return
-            generation.verifier.check_identity(verified, self._host)
+            self._flaws = generation.verifier.check_identity(verified, self._host)
         except BadCertificate as error:
             self._identity_refusal = str(error)
         else:
-            self._chain, self._verified = chain, verified
+            self._chain = chain
         anchor = choose_anchor(verified.path, generation.verifier.usage)
         try:
             self.context = generation.anchored(anchor, is_trusted=not self._identity_refusal)
@@ -270,19 +270,11 @@ class Connection(ssl.SSLObject):
         generation, verifier = self._generation, self._generation.verifier
         if verifier is None:
             return
-        has_whole_ca_file = self.context is generation.first
-        if has_whole_ca_file:
+        if self.context is generation.first:
             self.context = generation.last
-        if self._verified is not None and self._chain[0] == self.getpeercert(binary_form=True):
-            return
-        chain = openssl.received_chain(self)
-        try:
-            verified = verifier.verify(chain)
-        except BadCertificate as error:
-            if self.session_reused or not has_whole_ca_file:
-                raise
-            verified = verifier.tolerate(chain, openssl.verified_chain(self), str(error))
-        verifier.check_identity(verified, self._host)
+        if self._chain[:1] != (self.getpeercert(binary_form=True),):
+            self._flaws = verifier.check_identity(verifier.verify(openssl.received_chain(self)), self._host)
+        verifier.report(self._flaws)
 
 
 def _on_message(

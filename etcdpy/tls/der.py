@@ -13,12 +13,21 @@ import re
 from dataclasses import dataclass, field
 
 BOOLEAN, INTEGER, OCTET_STRING, OID, SEQUENCE, VERSION, EXTENSIONS = 0x01, 0x02, 0x04, 0x06, 0x30, 0xA0, 0xA3
-T61_STRING, UTC_TIME, UNIVERSAL_STRING, BMP_STRING = 0x14, 0x17, 0x1C, 0x1E
+BIT_STRING, T61_STRING, UTC_TIME, UNIVERSAL_STRING, BMP_STRING = 0x03, 0x14, 0x17, 0x1C, 0x1E
 # The kinds of alternative names.
 EMAIL_ADDRESS, DNS_NAME, URI, IP_ADDRESS = 0x81, 0x82, 0x86, 0x87
 # The other string types are UTF-8 or a subset of it.
 ENCODINGS = {T61_STRING: "latin-1", UNIVERSAL_STRING: "utf-32-be", BMP_STRING: "utf-16-be"}
 ALTERNATIVE_NAME_OID = b"\x55\x1d\x11"
+KEY_ID, KEY_USAGE, BASIC_CONSTRAINTS, CRL_POINTS, POLICIES, POLICY_MAPPINGS = (
+    b"\x55\x1d" + bytes([last]) for last in (14, 15, 19, 31, 32, 33)
+)
+ISSUER_KEY_ID, POLICY_CONSTRAINTS, EXTENDED_KEY_USAGE, INHIBIT_ANY_POLICY = (
+    b"\x55\x1d" + bytes([last]) for last in (35, 36, 37, 54)
+)
+NETSCAPE_TYPE = bytes.fromhex("6086480186f8420101")
+# Key usages.
+DIGITAL_SIGNATURE, CERTIFICATE_SIGNING, LIST_SIGNING = 0x80, 0x04, 0x02
 # Extended key usages.
 SERVER_AUTH, CLIENT_AUTH, ANY_USAGE = map(bytes.fromhex, ("2b06010505070301", "2b06010505070302", "551d2500"))
 ATTRIBUTE_NAMES = {b"\x55\x04\x03": "CN", b"\x55\x04\x0a": "O", b"\x55\x04\x0b": "OU"}
@@ -48,6 +57,8 @@ class Certificate:
     serial: int = field(compare=False)
     issuer: Name = field(compare=False)
     subject: Name = field(compare=False)
+    raw_issuer: bytes = field(compare=False)
+    raw_subject: bytes = field(compare=False)
     not_before: datetime.datetime = field(compare=False)
     not_after: datetime.datetime = field(compare=False)
     public_key: bytes = field(compare=False)
@@ -58,6 +69,19 @@ class Certificate:
     def extension(self, oid: bytes) -> bytes | None:
         """Return the value of an extension, None if the certificate does not have it."""
         return next((one.value for one in self.extensions if one.oid == oid), None)
+
+    def sequence(self, oid: bytes) -> list[Element]:
+        """Return the elements of an extension that is a sequence; none if it is missing."""
+        value = self.extension(oid)
+        return [] if value is None else decode_sequence(value)
+
+    def flags(self, oid: bytes) -> int | None:
+        """Return the first eight bits of an extension that is a bit string, None if it is missing."""
+        value = self.extension(oid)
+        if value is None:
+            return None
+        ((_, bits),) = decode_elements(value)
+        return int.from_bytes(bits[1:2])
 
     def __str__(self) -> str:
         return f'"{name_text(self.subject)}"'
@@ -70,7 +94,7 @@ def decode_certificate(data: bytes) -> Certificate:
     version, fields = (_version(first[1]), others) if first[0] == VERSION else (1, [first, *others])
     (_, serial), _, (_, issuer), (_, validity), (_, subject), public_key, *optional = fields
     not_before, not_after = map(_time, decode_elements(validity))
-    listed = dict(optional).get(EXTENSIONS)
+    listed = dict(optional).get(EXTENSIONS) if version >= 3 else None  # as in Go
     extensions = tuple(_extension(one) for _, one in decode_sequence(listed)) if listed else ()
     names = (decode_sequence(one.value) for one in extensions if one.oid == ALTERNATIVE_NAME_OID)
     return Certificate(
@@ -79,6 +103,8 @@ def decode_certificate(data: bytes) -> Certificate:
         serial=int.from_bytes(serial, signed=True),
         issuer=_name(issuer),
         subject=_name(subject),
+        raw_issuer=issuer,
+        raw_subject=subject,
         not_before=not_before,
         not_after=not_after,
         public_key=encode_element(*public_key),

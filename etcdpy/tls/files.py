@@ -61,6 +61,11 @@ class KeyPair:
     key_pem: bytes = field(repr=False)
 
 
+def refuse_flaw(flaw: str) -> None:
+    """Raise `BadTls` for the flaw of a file. Takes the place of `warn` under `--strict-certificates`."""
+    raise BadTls(f"{flaw} (--strict-certificates is set)")
+
+
 def read_certificates(source: Source, warn: Warn = lambda text: None) -> tuple[der.Certificate, ...]:
     """Return the certificates of a file, at least one. `warn` is called for each flaw that is tolerated."""
     return _certificates(_PemFile(source, "certificate", warn))

@@ -17,6 +17,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
 from etcdpy.tls import der
 from etcdpy.tls.certificates import BadCertificate
+from etcdpy.tls.host_names import lower_ascii, matches_host
 from etcdpy.tls.settings import file_stamp
 
 if TYPE_CHECKING:
@@ -29,7 +30,7 @@ _PEM_BLOCK = re.compile(rb"-----BEGIN (X509 CRL|(?![^-]*CRL)[^-]+)-----[^-]*----
 # What remains of any other block, or of DER, which always has the tag of an object identifier.
 _UNREAD_LIST = re.compile(rb"--(?:BEGIN|END) |\x06")
 
-# A name without the differences that do not count: string types, case, and repeated spaces.
+# A name without the differences that do not count: string types, ASCII case, and repeated spaces.
 NameKey = tuple[tuple[bytes, str], ...]
 
 
@@ -42,14 +43,14 @@ def common_name(certificate: bytes) -> str:
         raise BadCertificate(f"malformed common name: {error}") from error
 
 
-def has_host_as_common_name(certificate: bytes, host: str) -> bool:
-    """Return whether OpenSSL takes a common name for the host. Go never does."""
+def common_names_for_host(certificate: bytes, host: str) -> list[str]:
+    """Return the common names that match a host, if the certificate has no other host names."""
     if is_address(host) or alternative_names(certificate)[0]:
-        return False
+        return []
     subject = decode(certificate).subject
     names = [der.decode_text(value, "replace") for oid, value in subject if oid == COMMON_NAME_OID]
-    # OpenSSL needs two labels after a wildcard.
-    return any(matches_host(one, host) for one in names if not re.fullmatch(r"\*\.[^.]*", one))
+    # A wildcard needs two labels after it.
+    return [one for one in names if matches_host(one, host) and not re.fullmatch(r"\*\.[^.]*", one)]
 
 
 def alternative_names(certificate: bytes) -> tuple[list[str], list[str]]:
@@ -83,16 +84,6 @@ def is_address(host: str) -> bool:
     except ValueError:
         return False
     return True
-
-
-def matches_host(pattern: str, host: str) -> bool:
-    """Return whether a name in a certificate, which may begin with a wildcard, stands for a host."""
-    if pattern.endswith("."):  # Go compares such a name literally
-        return pattern.lower() == host.lower()
-    labels, wanted = pattern.lower().split("."), host.lower().rstrip(".").split(".")
-    if len(labels) != len(wanted) or not all(wanted) or labels == ["*"]:
-        return False
-    return (labels[0] in ("*", wanted[0])) and labels[1:] == wanted[1:]
 
 
 class RevocationLists:
@@ -198,7 +189,8 @@ def _is_issuer(authority: der.Certificate, certificate: der.Certificate) -> bool
 
 def name_key(name: der.Name) -> NameKey:
     """Return a name in the form in which OpenSSL compares it."""
-    return tuple((oid, " ".join(der.decode_text(value, "replace").lower().split())) for oid, value in name)
+    texts = ((oid, lower_ascii(der.decode_text(value, "replace"))) for oid, value in name)
+    return tuple((oid, " ".join(re.findall(r"\S+", text, re.ASCII))) for oid, text in texts)
 
 
 @functools.lru_cache(maxsize=16)  # a handshake reads the same certificate several times

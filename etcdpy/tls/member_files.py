@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy.tls.certificates import BadCertificate
-from etcdpy.tls.files import read_authorities, read_key_pair
+from etcdpy.tls.files import read_authorities, read_key_pair, refuse_flaw
 from etcdpy.tls.identity import RevocationLists
 from etcdpy.tls.settings import BadTls
 
@@ -21,9 +21,10 @@ def find_file_problems(config: Config, now: datetime.datetime) -> tuple[list[str
     """Return the errors and the warnings about all certificate, key, CA and CRL files."""
     errors: list[str] = []
     warnings: list[str] = []
+    on_flaw = refuse_flaw if config.strict_certificates else warnings.append
     for cert, key in _pairs(config):
         try:
-            own = read_key_pair(cert, key, warnings.append).certificates[0]
+            own = read_key_pair(cert, key, on_flaw).certificates[0]
         except BadTls as error:
             errors.append(str(error))
             continue
@@ -33,7 +34,7 @@ def find_file_problems(config: Config, now: datetime.datetime) -> tuple[list[str
             warnings.append(f"certificate file {cert} is valid from {own.not_before:%FT%TZ}; check the clock")
     for path in filter(None, (config.trusted_ca_file, config.peer_trusted_ca_file)):
         try:
-            read_authorities(path, warnings.append)
+            read_authorities(path, on_flaw)
         except BadTls as error:
             errors.append(str(error))
     for path in filter(None, (config.client_crl_file, config.peer_crl_file)):

@@ -1,7 +1,8 @@
 """Checks the alternative names of certificates against the name constraints of the CAs above them.
 
 The rules are Go's reading of RFC 5280, section 4.2.1.10: host names, addresses, e-mail addresses and URIs
-count, the common name does not. Malformed constraints and names raise `ValueError`.
+count. The common name does only where it stands for a host, which it never does in Go.
+Malformed constraints and names raise `ValueError`.
 """
 
 from __future__ import annotations
@@ -20,15 +21,22 @@ if TYPE_CHECKING:
 NAME_CONSTRAINTS_OID = b"\x55\x1d\x1e"
 KINDS = (der.DNS_NAME, der.IP_ADDRESS, der.EMAIL_ADDRESS, der.URI)
 _PERMITTED, _EXCLUDED = 0xA0, 0xA1
+_ADDRESS = re.compile(rb"\d+(\.\d+){3}|.*:.*:.*")
+_USER = re.compile(rb"[\w!#$%&'*+/=?^`{|}~-]+(\.[\w!#$%&'*+/=?^`{|}~-]+)*")
 _DOMAIN = re.compile(rb"[!-\-/-~]+(\.[!-\-/-~]+)*")
 
 
-def check_name_constraints(path: Sequence[der.Certificate]) -> None:
-    """Raise `BadCertificate` if a certificate has a name that a later one of the path may not sign."""
+def check_name_constraints(path: Sequence[der.Certificate], hosts: Sequence[str] = ()) -> None:
+    """Raise `BadCertificate` if a certificate has a name that a later one of the path may not sign.
+
+    Args:
+        hosts: further host names of the first certificate.
+    """
+    further = tuple((der.DNS_NAME, host.encode()) for host in hosts)
     for position, authority in enumerate(path):
         permitted, excluded = read_constraints(authority)
         for certificate in path[:position] if permitted or excluded else ():
-            for kind, name in certificate.alternative_names:
+            for kind, name in certificate.alternative_names + (further if certificate is path[0] else ()):
                 if kind in KINDS and not _is_allowed(kind, name, permitted, excluded):
                     shown = str(ipaddress.ip_address(name)) if kind == der.IP_ADDRESS else name.decode()
                     raise BadCertificate(
@@ -41,7 +49,10 @@ def read_constraints(authority: der.Certificate) -> tuple[list[der.Element], lis
     value = authority.extension(NAME_CONSTRAINTS_OID)
     if value is None:
         return [], []
-    lists = dict(der.decode_sequence(value))
+    groups = der.decode_sequence(value)
+    if [tag for tag, _ in groups] not in ([], [_PERMITTED], [_EXCLUDED], [_PERMITTED, _EXCLUDED]):
+        raise ValueError("the name constraints are malformed")
+    lists = dict(groups)
     permitted, excluded = (
         [name for _, one in der.decode_elements(lists.get(tag, b"")) for name in der.decode_elements(one)[:1]]
         for tag in (_PERMITTED, _EXCLUDED)
@@ -49,20 +60,33 @@ def read_constraints(authority: der.Certificate) -> tuple[list[der.Element], lis
     if not permitted and not excluded:
         raise ValueError("the name constraints are empty")
     for kind, name in permitted + excluded:
-        if kind == der.IP_ADDRESS and len(name) not in (8, 32):
+        if kind == der.IP_ADDRESS and not _is_range(name):
             raise ValueError("an address range in the name constraints is malformed")
         if kind in KINDS and kind != der.IP_ADDRESS and name:
             _domain(name.removeprefix(b"."))
+        if kind == der.EMAIL_ADDRESS and b"@" in name:
+            _mailbox(name)
+        if kind == der.URI and _ADDRESS.fullmatch(name):
+            raise ValueError("the name constraints have an address in place of the host of a URI")
     return permitted, excluded
 
 
+def _is_range(value: bytes) -> bool:
+    """Return whether a value is an address, followed by a mask of leading ones."""
+    mask = "".join(f"{byte:08b}" for byte in value[len(value) // 2 :])
+    return len(value) in (8, 32) and "01" not in mask
+
+
 def _is_allowed(kind: int, name: bytes, permitted: list[der.Element], excluded: list[der.Element]) -> bool:
+    if kind != der.IP_ADDRESS:
+        _host_of(kind, name)  # Go refuses a malformed name even without a constraint of its kind
     inside = [_is_within(kind, name, one) for tag, one in permitted if tag == kind]
     if inside and not any(inside):
         return False
     for constraint in (one for tag, one in excluded if tag == kind):
         # A wildcard also stands for the excluded name.
-        is_covered = kind == der.DNS_NAME and name.lower() == b"*." + constraint.lower().partition(b".")[2]
+        first, _, parent = (b"" if kind == der.IP_ADDRESS else _host_of(kind, name)).partition(b".")
+        is_covered = first.startswith(b"*") and b"" != parent == constraint.lower().partition(b".")[2]
         if is_covered or _is_within(kind, name, constraint):
             return False
     return True
@@ -72,19 +96,27 @@ def _is_within(kind: int, name: bytes, constraint: bytes) -> bool:
     if kind == der.IP_ADDRESS:
         network, mask = int.from_bytes(constraint[: len(name)]), int.from_bytes(constraint[len(name) :])
         return len(constraint) == 2 * len(name) and int.from_bytes(name) & mask == network & mask
+    if kind == der.EMAIL_ADDRESS and b"@" in constraint:
+        return _mailbox(name) == _mailbox(constraint)
+    domain, suffix = _host_of(kind, name), constraint.lower()
+    return not suffix or domain == suffix or domain.endswith(b"." + suffix.removeprefix(b"."))
+
+
+def _host_of(kind: int, name: bytes) -> bytes:
     if kind == der.EMAIL_ADDRESS:
-        user, _, name = name.rpartition(b"@")
-        if not user or b'"' in user or b"\\" in user:
-            raise ValueError("an e-mail address is malformed or quoted")
-        if b"@" in constraint:
-            wanted_user, _, wanted = constraint.rpartition(b"@")
-            return (user, _domain(name)) == (wanted_user, wanted.lower())
-    elif kind == der.URI:
+        return _mailbox(name)[1]
+    if kind == der.URI:
         name = urlsplit(name).hostname or b""
         if re.fullmatch(rb"[\d.]*|.*[:%].*", name):
             raise ValueError("a URI has no host name")
-    domain, suffix = _domain(name), constraint.lower()
-    return not suffix or domain == suffix or domain.endswith(b"." + suffix.removeprefix(b"."))
+    return name and _domain(name)
+
+
+def _mailbox(name: bytes) -> tuple[bytes, bytes]:
+    user, _, domain = name.partition(b"@")
+    if not _USER.fullmatch(user):
+        raise ValueError("an e-mail address is malformed or quoted")
+    return user, _domain(domain)
 
 
 def _domain(name: bytes) -> bytes:

@@ -59,16 +59,8 @@ def system_authorities(use: bytes = der.SERVER_AUTH) -> tuple[der.Certificate, .
 
 def received_chain(connection: ssl.SSLObject | ssl.SSLSocket) -> tuple[bytes, ...]:
     """Return the certificates that the other side has sent, its own first. Raises `BadCertificate`."""
-    return _chain(connection, "get_unverified_chain")
-
-
-def verified_chain(connection: ssl.SSLObject) -> tuple[bytes, ...]:
-    """Return the path that OpenSSL has verified. Raises `BadCertificate`, also for a resumed session."""
-    return _chain(connection, "get_verified_chain")
-
-
-def _chain(connection: ssl.SSLObject | ssl.SSLSocket, method: str) -> tuple[bytes, ...]:
-    # The methods are public since Python 3.13. The object behind the connection has had them since 3.10.
+    method = "get_unverified_chain"
+    # The method is public since Python 3.13. The object behind the connection has had it since 3.10.
     private: Any = getattr(connection, "_sslobj", None)
     if hasattr(connection, method):
         chain: list[bytes] = getattr(connection, method)()

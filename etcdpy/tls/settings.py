@@ -68,7 +68,8 @@ class Setup:
     Attributes:
         cert, key: our own certificate, if any.
         verifies: whether the other side needs a valid certificate.
-        is_strict: also refuse the flaws that are otherwise accepted with a warning.
+        is_strict: refuse the flaws of the other side's certificates that otherwise cause a warning.
+        has_strict_files: also refuse the flaws of our own files.
         ca: the trusted authorities; None for those of the system.
         crl: revocation lists for the other side's certificates.
         allowed_common_names, allowed_hosts: if there are any, the other side's certificate must have one.
@@ -80,6 +81,7 @@ class Setup:
     key: Source | None = field(default=None, repr=False)
     verifies: bool = True
     is_strict: bool = False
+    has_strict_files: bool = False
     ca: Source | None = None
     crl: Path | None = None
     allowed_common_names: Sequence[str] = ()

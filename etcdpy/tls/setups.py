@@ -65,6 +65,8 @@ def _listener(config: Config, cert: str, key: str, protocols: Sequence[str]) -> 
         is_server=True,
         cert=cert or None,
         key=key or None,
+        is_strict=config.strict_certificates,
+        has_strict_files=config.strict_certificates,
         protocols=protocols,
         min_version=config.tls_min_version,
         max_version=config.tls_max_version,

@@ -11,15 +11,15 @@ from etcdpy.tls.certificates import BadCertificate
 from etcdpy.tls.identity import (
     alternative_names,
     common_name,
+    common_names_for_host,
     decode,
-    has_host_as_common_name,
     has_name,
     is_address,
 )
-from etcdpy.tls.signatures import check_strength
+from etcdpy.tls.name_constraints import check_name_constraints
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Iterator
 
     from etcdpy.tls.chains import CertificatePath
     from etcdpy.tls.identity import RevocationLists
@@ -35,11 +35,11 @@ Chain = tuple[bytes, ...]
 
 @dataclass(frozen=True, slots=True)
 class Verified:
-    """An accepted chain. `flaw` says why etcd refuses it, if only OpenSSL's rules accept it."""
+    """An accepted chain. `flaws` say why etcd refuses it, if it does."""
 
     sent: tuple[der.Certificate, ...]
     path: CertificatePath
-    flaw: str = ""
+    flaws: tuple[str, ...]
 
 
 def now() -> datetime.datetime:
@@ -69,7 +69,7 @@ class Verifier:
         self._verified: dict[Chain, Verified] = {}
 
     def verify(self, chain: Chain) -> Verified:
-        """Verify a chain by etcd's rules. One that was accepted before is only checked for its times."""
+        """Verify a chain. One that was accepted before is only checked for its times."""
         time = now()
         known = self._verified.get(chain)
         if known is not None and all(one.not_before <= time <= one.not_after for one in known.path):
@@ -77,21 +77,13 @@ class Verifier:
         if len(chain) > CHAIN_LENGTH_MAX or sum(map(len, chain)) > CHAIN_BYTES_MAX:
             raise BadCertificate("the certificate chain is too long")
         sent = tuple(map(decode, chain))
-        verified = Verified(sent, chains.find_path(sent, self._trusted, self.usage, time))
+        verified = Verified(sent, *chains.find_tolerable_path(sent, self._trusted, self.usage, time))
+        self._refuse_if_strict(verified.flaws)
         # The sender has not proven its key yet. It must not fill the memory with chains that it has padded.
         is_padded = len(sent) > len(verified.path) + 1 or any(
             one not in verified.path and one not in self._trusted for one in sent
         )
         return verified if is_padded else self._remember(chain, verified)
-
-    def tolerate(self, chain: Chain, openssl_path: Chain, flaw: str) -> Verified:
-        """Accept a chain that only OpenSSL has verified, unless it exceeds a limit that a CA has set."""
-        path = tuple(map(decode, openssl_path))
-        chains.check_restrictions(path, self.usage, now())
-        check_strength(path)
-        verified = Verified(tuple(map(decode, chain)), path, flaw)
-        self._accept_flaw(flaw)
-        return self._remember(chain, verified)
 
     def _remember(self, chain: Chain, verified: Verified) -> Verified:
         if len(self._verified) >= CHAINS_MAX:
@@ -99,46 +91,60 @@ class Verifier:
         self._verified[chain] = verified
         return verified
 
-    def needs_openssl(self, verified: Verified, host: str) -> bool:
-        """Return whether a chain has a flaw, so that OpenSSL has to verify it against the whole CA file.
+    def check_identity(self, verified: Verified, host: str) -> tuple[str, ...]:
+        """Check revocation and the allowed names, and that a server's certificate is valid for `host`.
 
-        Only OpenSSL applies name constraints to a common name.
+        Returns:
+            all flaws of the chain and its names, for `report`.
         """
-        leaf = verified.sent[0].data
-        return bool(verified.flaw) or (not self._setup.is_server and has_host_as_common_name(leaf, host))
-
-    def check_identity(self, verified: Verified, host: str) -> None:
-        """Check revocation and the allowed names, and that a server's certificate is valid for `host`."""
-        setup, leaf = self._setup, verified.sent[0]
         if self._revocations is not None:
             self._revocations.check(verified.sent, self._trusted)
-        if not setup.is_server:
-            self._check_host(leaf, host)
+        flaws = (*verified.flaws, *self._check_host(verified, host), *self._check_allowed(verified.sent[0]))
+        self._refuse_if_strict(flaws)
+        return flaws
+
+    def report(self, flaws: Iterable[str]) -> None:
+        """Warn about the flaws of an accepted connection."""
+        for flaw in flaws:
+            self._warn(flaw)
+
+    def _check_allowed(self, leaf: der.Certificate) -> Iterator[str]:
+        """Check the lists of allowed names, and yield the flaws."""
+        setup = self._setup
         if setup.allowed_common_names and (name := common_name(leaf.data)) not in setup.allowed_common_names:
             raise BadCertificate(
                 f"client certificate authentication failed: the common name {name!r} is not among "
                 f"the allowed ones ({', '.join(setup.allowed_common_names)})"
             )
-        # With the dot, a name matches whether or not the certificate has one.
-        allowed = [one if is_address(one) else one.removesuffix(".") + "." for one in setup.allowed_hosts]
-        if allowed and not any(has_name(leaf.data, one) for one in allowed):
+        if not setup.allowed_hosts or any(has_name(leaf.data, one) for one in setup.allowed_hosts):
+            return
+        dotted = (
+            one for one in setup.allowed_hosts if not is_address(one) and has_name(leaf.data, one + ".")
+        )
+        host = next(dotted, None)
+        if host is None:
             raise BadCertificate(
                 f"client certificate authentication failed: certificate {leaf} has none of "
                 f"the allowed host names ({', '.join(setup.allowed_hosts)})"
             )
+        yield f"certificate {leaf} has the allowed host name {host} only with a dot at its end"
 
-    def _check_host(self, leaf: der.Certificate, host: str) -> None:
-        if has_name(leaf.data, host):
+    def _check_host(self, verified: Verified, host: str) -> Iterator[str]:
+        """Check that a server has the name that was dialed, and yield the flaws."""
+        leaf = verified.sent[0]
+        if self._setup.is_server or has_name(leaf.data, host):
             return
-        if not has_host_as_common_name(leaf.data, host):
+        common_names = common_names_for_host(leaf.data, host)
+        if not common_names:
             hosts, addresses = alternative_names(leaf.data)
             names = ", ".join([*hosts, *addresses]) or "no names"
             raise BadCertificate(f"certificate {leaf} is valid for {names}, not for {host}")
-        self._accept_flaw(
-            f"certificate {leaf} has {host} only as its common name, not as an alternative name"
-        )
+        try:
+            check_name_constraints(verified.path, common_names)
+        except ValueError as error:
+            raise BadCertificate(f"the common name of certificate {leaf} is malformed: {error}") from error
+        yield f"certificate {leaf} has {host} only as its common name, not as an alternative name"
 
-    def _accept_flaw(self, flaw: str) -> None:
-        if self._setup.is_strict:
-            raise BadCertificate(flaw)
-        self._warn(flaw)
+    def _refuse_if_strict(self, flaws: tuple[str, ...]) -> None:
+        if flaws and self._setup.is_strict:
+            raise BadCertificate(flaws[0])

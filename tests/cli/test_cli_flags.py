@@ -41,6 +41,7 @@ VALUES = {
     "memory-mlock": "true",
     "quota-backend-bytes": "7",
     "auto-maintenance": "false",
+    "strict-certificates": "true",
     "compact-on-quota": "true",
     "backend-bbolt-freelist-type": "array",
     "backend-batch-interval": "7s",

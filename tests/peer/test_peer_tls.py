@@ -285,6 +285,24 @@ def test_address_of_a_client_must_match_its_certificate(
     run(main())
 
 
+@pytest.mark.parametrize(
+    "name", ["localhost\0.x", "127.1", "0x7f.1", "2130706433", "127.0.0.01", "127.0.0.1 x", "*", ""]
+)
+def test_only_a_host_name_of_a_certificate_is_looked_up(authority, identity, name):
+    class LenientResolver(FakeResolver):
+        async def addresses(self, name):
+            return ["127.0.0.1"]
+
+    async def main():
+        async with serving(create_tls(authority, identity, resolver=LenientResolver())) as port:
+            for host, expected in (("m_1.example.", True), (name, False)):
+                assert (
+                    await can_connect(port, create_tls(authority, authority.member("m", [host]))) is expected
+                )
+
+    asyncio.run(main())
+
+
 def test_changed_files_are_reloaded(
     run: Callable[[Coroutine[Any, Any, None]], None], authority: Authority, tmp_path: Path
 ) -> None:

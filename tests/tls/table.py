@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, padding, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID as Use
 
 from etcdpy.tls.der import encode_element as element
@@ -35,7 +35,7 @@ KEYS = {
     "rsa1024": functools.cache(lambda: rsa.generate_private_key(65537, 1024)),
 }
 RSA_OIDS = {"sha1": "05", "sha224": "0e", "sha256": "0b", "sha384": "0c", "sha512": "0d"}
-ECDSA_OIDS = {"sha224": "01", "sha256": "02", "sha384": "03", "sha512": "04"}
+ECDSA_OIDS = {"sha1": "01", "sha224": "0301", "sha256": "0302", "sha384": "0303", "sha512": "0304"}
 PSS_SHA256 = bytes.fromhex(
     "06092a864886f70d01010a3034a00f300d06096086480165030402010500a11c301a06092a864886f70d010108"
     "300d06096086480165030402010500a203020120"
@@ -81,6 +81,8 @@ class Cert:
     days: tuple = (-1, 30)
     hash: str = "sha256"
     is_pss: bool = False
+    edit: object = list
+    """Changes the list of the signed fields."""
 
     @functools.cached_property
     def pem(self):
@@ -89,7 +91,7 @@ class Cert:
         now = datetime.datetime.now(datetime.UTC)
         times = (now + datetime.timedelta(days) for days in self.days)
         extensions = b"".join(self._extensions(signer)) if self.version == 3 else b""
-        signed = sequence(
+        fields = (
             element(0xA0, integer(2)) if self.version == 3 else b"",
             integer(self.serial),
             algorithm,
@@ -101,6 +103,7 @@ class Cert:
             ),
             element(0xA3, sequence(extensions)) if extensions else b"",
         )
+        signed = sequence(*self.edit(fields))
         return encode_pem("CERTIFICATE", sequence(signed, algorithm, element(0x03, b"\0" + sign(signed))))
 
     def _extensions(self, signer):
@@ -126,8 +129,10 @@ class Cert:
         digest = getattr(hashes, self.hash.upper())()
         if isinstance(key, ed25519.Ed25519PrivateKey):
             return sequence(element(0x06, b"\x2b\x65\x70")), key.sign
+        if isinstance(key, ed448.Ed448PrivateKey):
+            return sequence(element(0x06, b"\x2b\x65\x71")), key.sign
         if isinstance(key, ec.EllipticCurvePrivateKey):
-            oid = bytes.fromhex("2a8648ce3d0403" + ECDSA_OIDS[self.hash])
+            oid = bytes.fromhex("2a8648ce3d04" + ECDSA_OIDS[self.hash])
             return sequence(element(0x06, oid)), lambda data: key.sign(data, ec.ECDSA(digest))
         if self.is_pss:
             pss = padding.PSS(padding.MGF1(digest), digest.digest_size)
@@ -265,12 +270,18 @@ def tolerated():
     explicit_policy = extension(36, x509.PolicyConstraints(0, None), critical=True)
     return {
         "negative serial": case(TOLERATED, "negative", serial=-5),
-        "SHA-224": case(TOLERATED, "unknown algorithm", by=ca(key=key("rsa of CA")), hash="sha224"),
+        "SHA-224": case(TOLERATED, "SHA-224", by=ca(key=key("rsa of CA")), hash="sha224"),
         "root without CA:TRUE": case(TOLERATED, "lacks CA:TRUE", by=ca(is_ca=None)),
         "issuer in another string type": case(
             TOLERATED,
-            "unknown authority",
+            "another case",
             by=replace(printable, subject=name("Printable CA")),
+            trusted=[printable],
+        ),
+        "issuer in another case": case(
+            TOLERATED,
+            "another case",
+            by=replace(printable, subject=name("printable  ca")),
             trusted=[printable],
         ),
         "a required policy is missing": case(TOLERATED, "policy", by=ca(ca(), more=(explicit_policy,))),

@@ -25,6 +25,7 @@ ACCEPTED_BY_GRPCIO = {
     "SHA-224",
     "root without CA:TRUE",
     "issuer in another string type",
+    "issuer in another case",
     "path too long",
     "SHA-1",
 }

@@ -18,7 +18,7 @@ from tests.rpc.listening import Peer, client_port, on_both_loops, port_member
 from tests.support.pki import Authority
 from tests.tls.handshakes import client_port_tls, handshake, peer_port_tls
 
-UTF8, PRINTABLE, T61, IA5, UNIVERSAL, BMP = 0x0C, 0x13, 0x14, 0x16, 0x1C, 0x1E
+UTF8, PRINTABLE, T61, IA5, BMP = 0x0C, 0x13, 0x14, 0x16, 0x1E
 ROOT, ALICE, EMPTY = (UTF8, b"root"), (UTF8, b"alice"), (UTF8, b"")
 SUBJECTS = {
     "two": ([[ROOT], [ALICE]], "alice"),
@@ -33,7 +33,6 @@ SUBJECTS = {
     "ia5": ([[ROOT], [(IA5, b"a@b")]], "a@b"),
     "t61": ([[ROOT], [(T61, b"Fr\xf8ya")]], "Frøya"),
     "bmp": ([[ROOT], [(BMP, "Frøya\0".encode("utf-16-be"))]], "Frøya"),
-    "universal": ([[ROOT], [(UNIVERSAL, "Frøya".encode("utf-32-be"))]], "Frøya"),
 }
 each_subject = pytest.mark.parametrize(("subject", "name"), SUBJECTS.values(), ids=SUBJECTS)
 

@@ -237,7 +237,7 @@ def test_records_pass_no_callback():
 
 def test_a_web_of_authorities_takes_a_bounded_number_of_checks(monkeypatch):
     shared, checks = table.ca(), []
-    sent = [replace(shared, serial=serial) for serial in range(1, 16)]
+    sent = [replace(shared, key=table.key("p256")) for _ in range(15)]
     case = table.case(by=shared, sent=sent, trusted=[table.ca()])
     monkeypatch.setattr("etcdpy.tls.chains.check_signature", lambda *pair: checks.append(pair))
     verifier = Verifier(Setup(is_server=True), read_authorities(case.ca), None, print)

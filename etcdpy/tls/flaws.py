@@ -1,0 +1,53 @@
+"""The flaws of a chain that etcd refuses and that are tolerated with a warning, unless the setup is strict.
+
+Each leaves a chain of valid signatures from a trusted CA, within all limits of time, use and names, so it
+gives nobody another's identity. `verifier` has two more, about host names. docs/operate/tls.md lists all.
+"""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import TYPE_CHECKING
+
+from etcdpy.tls import der
+from etcdpy.tls.policies import lacks_required_policy
+from etcdpy.tls.signatures import is_self_signed, signature_hash
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+_NETSCAPE_CA_FOR_TLS = 0x04
+
+
+def find_flaws(path: Sequence[der.Certificate], sent: Sequence[der.Certificate]) -> Iterator[str]:
+    """Yield a description of each flaw of a path that is valid otherwise."""
+    for one in dict.fromkeys((*path, *sent)):
+        if one.serial < 0:
+            yield f"certificate {one} is malformed: its serial number is negative"
+    for one, issuer in pairwise(path):
+        if signature_hash(one) == "sha224":
+            yield f"certificate {one} is signed with SHA-224"
+        if one.raw_issuer != issuer.raw_subject:
+            yield f"certificate {one} writes the name of its CA {issuer} in another case, spacing or encoding"
+        if issuer.version == 3 and issuer.extension(der.BASIC_CONSTRAINTS) is None:
+            yield f"the root CA {issuer} lacks CA:TRUE"
+    if lacks_required_policy(path):
+        yield f"the chain of certificate {path[0]} requires a policy and has no common one"
+
+
+def is_unmarked_root(certificate: der.Certificate, trusted: Sequence[der.Certificate]) -> bool:
+    """Return whether a certificate of the CA file is a root CA, although it has no basic constraints.
+
+    A CA file may also pin the certificates of single clients and members. Those must not sign others, so any
+    sign of such a use counts against a certificate.
+    """
+    extensions = (der.BASIC_CONSTRAINTS, der.EXTENDED_KEY_USAGE, der.ALTERNATIVE_NAME_OID)
+    if any(certificate.extension(oid) is not None for oid in extensions):
+        return False
+    usage = certificate.flags(der.KEY_USAGE)
+    if usage is None:
+        signs = bool((certificate.flags(der.NETSCAPE_TYPE) or 0) & _NETSCAPE_CA_FOR_TLS)
+    else:
+        may_be_pinned = usage != der.CERTIFICATE_SIGNING and not usage & der.LIST_SIGNING and len(trusted) > 1
+        signs = bool(usage & der.CERTIFICATE_SIGNING) and not may_be_pinned
+    return signs and is_self_signed(certificate)
