@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.cluster.member import MalformedMember
 from etcdpy.cluster.version import BadVersion, Version
-from etcdpy.peer.headers import CLUSTER_ID
+from etcdpy.peer.headers import HISTORY_MISMATCH, identity_headers
 from etcdpy.peer.leader_requests import LeaderRequests, parse_hash, serve_request
 from etcdpy.server.space.reports import SPACE_PATH, SpaceReport
 
@@ -47,9 +47,12 @@ class PeerCalls(LeaderRequests):
         self._client = client
         self._local_member = local_member
         self._loop = asyncio.get_running_loop()
-        self._headers = {CLUSTER_ID: f"{member.cluster_id:x}"}
         self._tasks: set[asyncio.Task[Any]] = set()
         self._is_stopped = False
+
+    @property
+    def _headers(self) -> dict[str, str]:
+        return identity_headers(self._member.cluster_id, self._member.history.id)
 
     # Implements `LeaderLink`.
 
@@ -139,7 +142,7 @@ class PeerCalls(LeaderRequests):
         self._member.run(lambda: done(by_id))
 
     async def _fetch_version(self, urls: tuple[str, ...]) -> Version | None:
-        versions = await fetch_version_fields(self._client, urls)
+        versions = await fetch_version_fields(self._client, urls, self._headers)
         return None if versions is None else parse_version(versions.get("etcdserver"))
 
     async def _fetch_hash(self, urls: tuple[str, ...], revision: int) -> PeerHash | None:
@@ -183,11 +186,14 @@ async def try_urls(
 ) -> T | None:
     """Send a request to a member's URLs in turn. Return the first response that `parse` accepts, or None.
 
-    URLs whose last request failed come last, so that a dead one does not delay every request.
+    URLs whose last request failed come last, so that a dead one does not delay every request. A member of
+    another history counts as one that does not respond.
     """
     for url in sorted(urls, key=client.has_failed):
         try:
             answer = await ask(url)
+            if answer.status == 412 and answer.text == HISTORY_MISMATCH:
+                continue
             parsed = parse(answer.status, answer.body)
         except (OSError, ValueError, DecodeError, MalformedMember):
             continue
@@ -196,16 +202,17 @@ async def try_urls(
     return None
 
 
-async def fetch_version_fields(client: HttpClient, urls: tuple[str, ...]) -> Mapping[str, object] | None:
+async def fetch_version_fields(
+    client: HttpClient, urls: tuple[str, ...], headers: Mapping[str, str] | None = None
+) -> Mapping[str, object] | None:
     """Request /version from a member's URLs in turn. Return the first JSON object, None if there is none."""
 
     def parse(status: int, body: bytes) -> Mapping[str, object] | None:
         parsed = json.loads(body)
         return parsed if isinstance(parsed, dict) else None
 
-    return await try_urls(
-        client, urls, lambda url: client.request("GET", url, "/version", seconds=VERSION_TIMEOUT_S), parse
-    )
+    ask = partial(client.request, "GET", path="/version", headers=headers, seconds=VERSION_TIMEOUT_S)
+    return await try_urls(client, urls, ask, parse)
 
 
 def parse_version(text: object) -> Version | None:

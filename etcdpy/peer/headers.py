@@ -1,4 +1,4 @@
-"""HTTP headers of requests between members, and the check of the sender's version and cluster id."""
+"""HTTP headers of requests between members, and the checks of the sender's version and ids."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.peer.errors import Refused
 from etcdpy.proto.version import ETCD_VERSION, MIN_CLUSTER_VERSION
+from etcdpy.server.history import NO_HISTORY
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -20,6 +21,9 @@ PEER_URLS = "x-peerurls"
 RAFT_TO = "x-raft-to"
 # Of a snapshot, in hexadecimal: `Database.records_page`. etcd and earlier releases ignore it.
 RECORDS_PAGE = "x-etcdpy-records-page"
+# In hexadecimal, in requests and responses of a member that has one (`server.history`).
+HISTORY_ID = "x-etcdpy-history-id"
+HISTORY_MISMATCH = "history ID mismatch"
 
 # etcd assumes this version if the header is missing, so such a peer is refused.
 _VERSION_DEFAULT = "2.0.0"
@@ -62,6 +66,21 @@ def request_headers(member_id: int, cluster_id: int, peer_urls: list[str]) -> di
         CLUSTER_ID: f"{cluster_id:x}",
         PEER_URLS: ",".join(peer_urls),
     }
+
+
+def identity_headers(cluster_id: int, history_id: int) -> dict[str, str]:
+    """Return the headers with our cluster id and, if it is known, our history id."""
+    headers = {CLUSTER_ID: f"{cluster_id:x}"}
+    if history_id:
+        headers[HISTORY_ID] = f"{history_id:x}"
+    return headers
+
+
+def history_of(headers: Mapping[str, str], cluster_id: int) -> int:
+    """Return the history id in a request or response. That of a cluster with another id does not count."""
+    if HISTORY_ID not in headers or parse_id(headers.get(CLUSTER_ID, "")) != cluster_id:
+        return NO_HISTORY
+    return parse_id(headers[HISTORY_ID]) or NO_HISTORY
 
 
 def parse_id(text: str) -> int | None:

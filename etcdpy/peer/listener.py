@@ -1,6 +1,7 @@
 """Serves the requests of other members: one handler for each path of the peer port.
 
 Statuses, texts and the order of the checks are exactly etcd's, because Go members compare response bodies.
+Only the check of the history id is added. It comes first, because a 410 would end the sender.
 """
 
 from __future__ import annotations
@@ -20,12 +21,15 @@ from etcdpy.http1.server import HttpServer
 from etcdpy.peer.errors import Refused
 from etcdpy.peer.headers import (
     CLUSTER_ID,
+    HISTORY_MISMATCH,
     PEER_URLS,
     RAFT_TO,
     RECORDS_PAGE,
     SERVER_FROM,
     SERVER_VERSION,
     check_request,
+    history_of,
+    identity_headers,
     parse_id,
 )
 from etcdpy.peer.metrics import UNKNOWN_PEER
@@ -36,6 +40,7 @@ from etcdpy.raft.errors import MalformedMessage
 from etcdpy.raft.messages import MessageType
 from etcdpy.server import renewal_batches
 from etcdpy.server.descriptors import peer_connections_max
+from etcdpy.server.history import is_foreign
 from etcdpy.server.snapshots import BadSnapshot
 from etcdpy.server.space.reports import SPACE_PATH
 
@@ -106,6 +111,7 @@ class PeerListener:
         if request.method != method:
             return method_not_allowed(method)
         try:
+            self._check_history(request)
             return await handler(request)
         except Refused as refused:
             headers = self._cluster_header()
@@ -113,11 +119,19 @@ class PeerListener:
                 return Response(refused.status, refused.text, f"{JSON}; charset=utf-8", headers)
             return error_response(refused.status, refused.text, headers)
 
+    def _check_history(self, request: Request) -> None:
+        if is_foreign(self._local_member.history.id, self._history_of(request)):
+            raise Refused(412, HISTORY_MISMATCH)
+
+    def _history_of(self, request: Request) -> int:
+        return history_of(request.headers, self._local_member.cluster_id)
+
     # Raft messages.
 
     async def _pipeline(self, request: Request) -> Response | None:
         self._check_sender(request)
         body = await request.body.read(PIPELINE_BYTES_MAX)
+        self._check_history(request)  # we may have learned our id while the body arrived
         try:
             message = raft_codec.decode_message(body)
         except MalformedMessage as error:
@@ -153,6 +167,7 @@ class PeerListener:
         await request.start_response({**self._cluster_header(), SERVER_VERSION: ETCD_VERSION})
         writer = remote.attach(kind, request.take_transport())
         request.on_half_close = writer.abort  # the peer has stopped reading
+        remote.check_history(self._history_of(request))
         try:
             await writer.closed
         finally:
@@ -177,7 +192,8 @@ class PeerListener:
         transfers.under_way += 1
         try:
             records_page = parse_id(request.headers.get(RECORDS_PAGE, ""))
-            await self._local_member.receive_snapshot(message, upload.rest(), records_page)
+            history_id = self._history_of(request)
+            await self._local_member.receive_snapshot(message, upload.rest(), records_page, history_id)
             ok = True
         except (OSError, BackendError, BadSnapshot, BodyError) as error:
             self._log.error("failed to save an incoming database snapshot", error=str(error))
@@ -205,7 +221,8 @@ class PeerListener:
 
     async def _probing(self, request: Request) -> Response | None:
         now = datetime.now(UTC).isoformat().replace("+00:00", "Z")
-        return Response(200, json.dumps({"OK": True, "Now": now}, separators=(",", ":")) + "\n", JSON)
+        body = json.dumps({"OK": True, "Now": now}, separators=(",", ":")) + "\n"
+        return Response(200, body, JSON, self._cluster_header() if CLUSTER_ID in request.headers else {})
 
     async def _members(self, request: Request) -> Response | None:
         return Response(200, self._local_member.members_json(), JSON, self._cluster_header())
@@ -260,7 +277,7 @@ class PeerListener:
         return response
 
     def _cluster_header(self) -> dict[str, str]:
-        return {CLUSTER_ID: f"{self._local_member.cluster_id:x}"}
+        return identity_headers(self._local_member.cluster_id, self._local_member.history.id)
 
 
 async def _response_of(

@@ -7,7 +7,10 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
+from etcdpy.peer.errors import Refused
+from etcdpy.peer.headers import HISTORY_MISMATCH
 from etcdpy.peer.snapshot_uploads import SnapshotUploads
+from etcdpy.server.history import is_foreign
 from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.snapshots import BadSnapshot
 
@@ -16,6 +19,7 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import Message
     from etcdpy.server.background.hashing import Hashing
+    from etcdpy.server.history import History
     from etcdpy.server.member import Member
     from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader, SnapshotSender
@@ -63,6 +67,7 @@ class LocalMember(LeaderHandlers, Protocol):
 
     member_id: int
     cluster_id: int
+    history: History
 
     def step(self, message: Message) -> None:
         """Pass a peer's message to raft."""
@@ -98,15 +103,17 @@ class LocalMember(LeaderHandlers, Protocol):
         """Handle GET /downgrade/enabled."""
 
     async def receive_snapshot(
-        self, message: Message, database: AsyncIterator[bytes], records_page: int | None
+        self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
     ) -> None:
         """Write and fsync the database of a snapshot message, then pass the message to raft.
 
         Args:
             records_page: that of the sender's `Database`; None if the sender has named none.
+            history_id: that of the sender.
 
         Raises:
             OSError: the database could not be stored.
+            Refused: this member has learned another history id during the transfer.
         """
 
     async def open_snapshot(self, message: Message) -> tuple[Message, Database]:
@@ -179,7 +186,7 @@ class LocalMemberAdapter(PeerApi):
         return replace(message, snapshot=file.head), _ScheduledReader(file, self.member.scheduler)
 
     async def receive_snapshot(
-        self, message: Message, database: AsyncIterator[bytes], records_page: int | None
+        self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
     ) -> None:
         """Store the received database in our format before raft processes the message."""
         snapshot, member = message.snapshot, self.member
@@ -191,4 +198,7 @@ class LocalMemberAdapter(PeerApi):
         size = await self._uploads.store(message.from_, snapshot, database, records_page)
         member.metrics.received_databases_s.observe(member.clock() - started)
         member.log.info("received and saved database snapshot", **fields, bytes=size)
+        if is_foreign(self.history.id, history_id):
+            raise Refused(412, HISTORY_MISMATCH)
+        self.history.offer(snapshot.index, history_id)
         self.step(message)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from etcdpy.durations import duration_text
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
     from etcdpy.http1.client import HttpClient
     from etcdpy.logs.logger import Logger
@@ -26,6 +26,8 @@ class Prober:
 
     Args:
         next_url: returns the URL to probe, None to skip this probe.
+        headers: those of each request.
+        on_response: called with the headers of each response.
     """
 
     def __init__(
@@ -35,7 +37,11 @@ class Prober:
         client: HttpClient,
         log: Logger,
         metrics: PeerMetrics,
+        headers: Mapping[str, str],
+        on_response: Callable[[Mapping[str, str]], object],
     ) -> None:
+        self._headers = headers
+        self._on_response = on_response
         self._member_id = member_id
         self._next_url = next_url
         self._client = client
@@ -46,28 +52,35 @@ class Prober:
         self._error = ""
 
     async def probe_forever(self) -> None:
-        """Measure the round-trip time, on a connection that carries no other requests."""
-        loop = asyncio.get_running_loop()
+        """Probe at regular intervals."""
         while True:
             await asyncio.sleep(PROBE_INTERVAL_S)
-            started, url = loop.time(), self._next_url()
-            if url is None:
-                continue
-            try:
-                answer = await self._client.request("GET", url, "/raft/probing", seconds=PROBE_TIMEOUT_S)
-            except OSError as error:
-                self._is_healthy, self._error = False, str(error) or "i/o timeout"
-                continue
-            self._is_healthy, self._error = answer.status == 200, ""
-            if answer.status == 200:
-                measured = loop.time() - started
-                if self._round_trip_s:
-                    self._round_trip_s += SMOOTHING * (measured - self._round_trip_s)
-                else:
-                    self._round_trip_s = measured
-                self._metrics.round_trips_s.observe(measured)
+            await self.probe()
+
+    async def probe(self) -> None:
+        """Measure the round-trip time, on a connection that carries no other requests."""
+        loop = asyncio.get_running_loop()
+        started, url = loop.time(), self._next_url()
+        if url is None:
+            return
+        try:
+            answer = await self._client.request(
+                "GET", url, "/raft/probing", headers=self._headers, seconds=PROBE_TIMEOUT_S
+            )
+        except OSError as error:
+            self._is_healthy, self._error = False, str(error) or "i/o timeout"
+            return
+        self._on_response(answer.headers)
+        self._is_healthy, self._error = answer.status == 200, ""
+        if answer.status == 200:
+            measured = loop.time() - started
+            if self._round_trip_s:
+                self._round_trip_s += SMOOTHING * (measured - self._round_trip_s)
             else:
-                self._error = f"got unexpected HTTP status code {answer.status} from {url}/raft/probing"
+                self._round_trip_s = measured
+            self._metrics.round_trips_s.observe(measured)
+        else:
+            self._error = f"got unexpected HTTP status code {answer.status} from {url}/raft/probing"
 
     async def warn_forever(self) -> None:
         """Log etcd's warning repeatedly while the member does not respond."""

@@ -14,11 +14,20 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from etcdpy.peer.codec import AppDecoder, AppEncoder, MessageDecoder, MessageEncoder
-from etcdpy.peer.headers import OLDEST_STREAM_VERSION, RAFT_TO, RECORDS_PAGE, SERVER_VERSION, major_minor
+from etcdpy.peer.headers import (
+    HISTORY_MISMATCH,
+    OLDEST_STREAM_VERSION,
+    RAFT_TO,
+    RECORDS_PAGE,
+    SERVER_VERSION,
+    history_of,
+    major_minor,
+)
 from etcdpy.peer.metrics import UNKNOWN_PEER
 from etcdpy.peer.probing import Prober
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import Message, MessageType
+from etcdpy.server.history import NO_HISTORY, is_foreign
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
@@ -145,14 +154,21 @@ class RemoteMember:
         self._loop = asyncio.get_running_loop()
         self._read_timeout_s = read_timeout_s
         self._prober = Prober(
-            member_id, lambda: None if self.is_blocked else self._url(), client, log, self._metrics
+            member_id,
+            lambda: None if self.is_blocked else self._url(),
+            client,
+            log,
+            self._metrics,
+            headers,
+            self._check_response,
         )
+        self._history_id = NO_HISTORY  # the last one that the peer has reported
+        self._reader_tasks: list[asyncio.Task[None]] = []
         self.active_since: float | None = None
         self.was_active = False
         self.is_blocked = False  # fault injection: drops all traffic
         if opens_streams:
-            for kind in STREAM_KINDS:
-                self._spawn(self._read_forever(kind))
+            self._start_readers()
             self._spawn(self._prober.probe_forever())
             self._spawn(self._prober.warn_forever())
 
@@ -298,7 +314,9 @@ class RemoteMember:
             self._deactivate(f"failed to post to {url}: {error}")
             self._next_url(url)
             return False
-        if answer.status == 403:
+        if not self._check_response(answer.headers):
+            self._next_url(url)
+        elif answer.status == 403:
             self._log.warn("peer refused a message from a removed member", peer=f"{self.member_id:x}")
         elif answer.status != 204:
             self._log.warn("peer refused", peer=f"{self.member_id:x}", status=answer.status, text=answer.text)
@@ -306,6 +324,12 @@ class RemoteMember:
         return answer.status == 204
 
     # Receiving.
+
+    def _start_readers(self) -> None:
+        """Open both streams. Those that are open are closed."""
+        for task in self._reader_tasks:
+            task.cancel()
+        self._reader_tasks = [self._spawn(self._read_forever(kind)) for kind in STREAM_KINDS]
 
     async def _read_forever(self, kind: str) -> None:
         while True:
@@ -330,9 +354,10 @@ class RemoteMember:
             if answer.status == 200:
                 self._deactivate(f"stream {kind} ended")
                 return
-            if answer.status == 410:
+            is_accepted = self._check_response(answer.headers)
+            if is_accepted and answer.status == 410:
                 self._local_member.permanently_removed()
-            elif answer.status != 404:
+            elif is_accepted and answer.status != 404:
                 peer = f"{self.member_id:x}"
                 self._log.warn("peer refused a stream", peer=peer, status=answer.status, text=answer.text)
         except Exception as error:  # noqa: BLE001  # the stream is opened again after any failure
@@ -349,9 +374,9 @@ class RemoteMember:
         self._next_url(url)
 
     def _accept_stream(self, kind: str, headers: Mapping[str, str]) -> Callable[[bytes], None] | None:
-        """Return the callback for the bytes of a stream, None if the peer's release is too old."""
+        """Return the callback for the bytes of a stream, None for a release too old or another history."""
         version = major_minor(headers.get(SERVER_VERSION, "2.0.0"))
-        if version is None or version < OLDEST_STREAM_VERSION:
+        if version is None or version < OLDEST_STREAM_VERSION or not self._check_response(headers):
             return None
         self._activate()
         self._readers.add(kind)
@@ -371,6 +396,32 @@ class RemoteMember:
             metrics.received_bytes += len(data)
 
         return receive
+
+    # The history id.
+
+    def _check_response(self, headers: Mapping[str, str]) -> bool:
+        return self.check_history(history_of(headers, self._local_member.cluster_id))
+
+    def check_history(self, history_id: int) -> bool:
+        """Record the peer's history id. If it conflicts with ours, close all streams and return False."""
+        history = self._local_member.history
+        self._history_id = history_id
+        if self._reader_tasks:  # a member that is not in our configuration is not reported
+            history.report_peer(self.member_id, history_id)
+        if not is_foreign(history.id, history_id):
+            return True
+        for writer in self._writers.values():
+            writer.abort()
+        if self._readers:
+            self._readers.clear()
+            self._start_readers()
+        self._deactivate(HISTORY_MISMATCH)
+        return False
+
+    def recheck_history(self) -> None:
+        """Compare the ids again after we have learned ours. The peer may have learned its own meanwhile."""
+        if self.check_history(self._history_id) and self.active_since is not None:
+            self._spawn(self._prober.probe())
 
     # URLs and state of the connection.
 
@@ -426,13 +477,17 @@ class RemoteMember:
             self._metrics.disconnects += 1
             self._log.warn("peer became inactive", **{"peer-id": f"{self.member_id:x}", "reason": reason})
 
-    def _spawn(self, work: Coroutine[object, object, None]) -> None:
+    def _spawn(self, work: Coroutine[object, object, None]) -> asyncio.Task[None]:
         task = self._loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
 
     async def stop(self) -> None:
         """Close the streams and cancel all tasks."""
+        self._reader_tasks = []
+        self._readers.clear()
+        self._local_member.history.report_peer(self.member_id, NO_HISTORY)
         for kind in list(self._writers):
             self.detach(kind)
         tasks = list(self._tasks)

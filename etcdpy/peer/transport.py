@@ -7,7 +7,7 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from etcdpy.http1.client import HttpClient
-from etcdpy.peer.headers import request_headers
+from etcdpy.peer.headers import identity_headers, request_headers
 from etcdpy.peer.metrics import TransportMetrics
 from etcdpy.peer.remote_member import LINK_HEARTBEAT_S, READ_TIMEOUT_S, WRITE_TIMEOUT_S, RemoteMember
 from etcdpy.raft.messages import Message, MessageType
@@ -52,6 +52,14 @@ class PeerTransport:
         self._read_timeout_s = read_timeout_s
         self.client = HttpClient(tls, local_address)
         self._heartbeats = asyncio.get_running_loop().create_task(self._heartbeat_forever())
+        local_member.history.on_learned = self._announce_history
+        self._announce_history()
+
+    def _announce_history(self) -> None:
+        """Add our history id to the headers, which all remotes share, and check the open streams again."""
+        self._headers.update(identity_headers(self._local_member.cluster_id, self._local_member.history.id))
+        for remote in self._remotes.values():
+            remote.recheck_history()
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send a batch of messages, without the redundant ones."""

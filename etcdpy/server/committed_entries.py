@@ -58,11 +58,17 @@ class CommittedEntries:
         self._job = member.scheduler.job(_NAME, self._step, self.waiting.__len__)
         self.rows_left = member.scheduler.rows_max
         self._awaits_flush = False
+        self._may_derive_history = True  # spares later batches the look-up in uncompiled code
         # The backend already contains the entries up to here. After a restart they are only counted again.
         self._covered_index = member.state.backend.consistent_index
 
     def add(self, entries: Sequence[Entry]) -> None:
         """Apply entries after those that are waiting, now or later."""
+        if self._may_derive_history:
+            history = self._member.history
+            if history.is_deriving:
+                history.derive(entries)
+            self._may_derive_history = history.is_deriving
         self.waiting.extend(entries)
         if self._apply_some():
             self._job.wake()

@@ -53,6 +53,7 @@ if TYPE_CHECKING:
     from etcdpy.raft.messages import Message as RaftMessage
     from etcdpy.raft.raw_node import RawNode
     from etcdpy.server.background.tasks import BackgroundTasks
+    from etcdpy.server.history import History
     from etcdpy.server.linearizable_reads import ReadDone
     from etcdpy.server.membership_changes import Connections
     from etcdpy.server.proposals import Done, RequestIds
@@ -99,6 +100,7 @@ class Member:
 
     background: BackgroundTasks
     connections: Connections
+    history: History
     install_snapshot: Callable[[Snapshot], State]
 
     def __init__(

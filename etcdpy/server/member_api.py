@@ -20,6 +20,7 @@ from etcdpy.server.background.defragmentation import defragment
 from etcdpy.server.background.usage_scans import UsageScans
 from etcdpy.server.downgrade import Downgrades
 from etcdpy.server.errors import BadLeaderTransferee, NoSpace, NotLeader, ServerError
+from etcdpy.server.history import REFUSED
 from etcdpy.server.lease_lists import Listings, list_keys
 from etcdpy.server.proposals import Result
 from etcdpy.server.renewal_batches import MUST_WAIT, NOT_FOUND
@@ -122,6 +123,12 @@ class MemberApi:
     @property
     def is_learner(self) -> bool:
         return self._member.is_learner
+
+    @property
+    def refusal(self) -> str:
+        """Why the other members refuse this one; empty if they do not."""
+        history = self._member.history
+        return REFUSED if history.foreign and history.is_refused(self._member.node.conf_state.voters) else ""
 
     @property
     def is_capable(self) -> bool:

@@ -68,6 +68,7 @@ class PeerApi:
         self._renews_at_once = member.config.features["FastLeaseKeepAlive"]
         self.member_id = member.member_id
         self.cluster_id = member.cluster_id
+        self.history = member.history
 
     # Raft.
 

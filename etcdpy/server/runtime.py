@@ -88,6 +88,7 @@ class Runtime:
             platform.scheduler,
             log,
         )
+        self.member.history = parts.history
         platform.loop.attach(self.member.run)
         platform.scheduler.guard = self._run_job
         self.member.install_snapshot = self._install_snapshot
@@ -178,6 +179,7 @@ class Runtime:
             raise
         assert backend.consistent_index == snapshot.index, f"{backend.consistent_index} in {snapshot.index}"
         databases.clean(snapshot.index)
+        member.history.snapshot_installed(snapshot.index)
         member.log.info(
             "applied snapshot", **{"snapshot-index": snapshot.index, "revision": state.store.revision}
         )

@@ -13,7 +13,7 @@ from etcdpy.wal.errors import (
     SnapshotFailed,
     WalError,
 )
-from etcdpy.wal.files import Files, RealFiles
+from etcdpy.wal.files import Files, RealFiles, remove_file, replace_file
 from etcdpy.wal.log import SEGMENT_BYTES, SEGMENTS_MAX, Log, exists, snapshot_records
 from etcdpy.wal.recovery import Recovered, SnapshotRecord
 from etcdpy.wal.snapshot_files import SnapshotFiles, decode_snapshot, encode_snapshot
@@ -33,6 +33,8 @@ __all__ = [
     "SEGMENTS_MAX",
     "Files",
     "RealFiles",
+    "replace_file",
+    "remove_file",
     "WalError",
     "CorruptRecord",
     "CorruptSnapshot",

@@ -19,7 +19,7 @@ from etcdpy.fsync import sync_data, sync_path
 if TYPE_CHECKING:
     from pathlib import Path
 
-__all__ = ["Files", "RealFiles", "write_all"]
+__all__ = ["Files", "RealFiles", "remove_file", "replace_file", "write_all"]
 
 
 class Files(Protocol):
@@ -151,6 +151,29 @@ class RealFiles:
     def sync_directory(self, path: Path) -> None:
         if self._syncs:
             sync_path(path)
+
+
+def replace_file(files: Files, path: Path, data: bytes) -> None:
+    """Write a small file and fsync it. After a crash it has its old or its new content."""
+    staging = path.with_name(path.name + ".tmp")
+    descriptor = files.open(staging, create=True)
+    try:
+        files.truncate(descriptor, 0)
+        write_all(files, descriptor, data, 0)
+        files.fdatasync(descriptor)
+    finally:
+        files.close(descriptor)
+    files.rename(staging, path)
+    files.sync_directory(path.parent)
+
+
+def remove_file(files: Files, path: Path) -> bool:
+    """Remove a file durably. Return whether it existed."""
+    if path.name not in files.list_directory(path.parent):
+        return False
+    files.remove(path)
+    files.sync_directory(path.parent)
+    return True
 
 
 def write_all(files: Files, descriptor: int, data: bytes, offset: int) -> None:

@@ -5,6 +5,7 @@ import json
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any, cast
 
 import aiohttp
@@ -20,6 +21,8 @@ from etcdpy.peer.remote_member import PIPELINE_WORKERS, STREAM_KINDS, StreamWrit
 from etcdpy.peer.transport import PeerTransport, drop_redundant
 from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Entry, Message, MessageType, Snapshot
+from etcdpy.server.history import History
+from etcdpy.testing.simulation.disk import SimDisk
 from tests.http1.serving import get
 from tests.rpc.listening import LogRecorder
 from tests.rpc.listening import Peer as RawPeer
@@ -53,6 +56,9 @@ class FakeMember:
     def __init__(self, member_id: int) -> None:
         self.member_id = member_id
         self.cluster_id = CLUSTER
+        disk = SimDisk()
+        disk.make_directory(Path("/wal"))
+        self.history = History(disk, Path("/wal"), Logger.silent(), 0, is_deriving=True)
         self.received: asyncio.Queue[Message] = asyncio.Queue()
         self.unreachable: asyncio.Queue[int] = asyncio.Queue()
         self.snapshots: asyncio.Queue[tuple[int, bool]] = asyncio.Queue()
@@ -97,7 +103,7 @@ class FakeMember:
         done(200, b"false")
 
     async def receive_snapshot(
-        self, message: Message, database: AsyncIterator[bytes], records_page: int | None
+        self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
     ) -> None:
         assert records_page in (None, FakeDatabase.records_page)
         self.databases.append(b"".join([chunk async for chunk in database]))

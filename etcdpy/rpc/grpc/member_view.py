@@ -114,6 +114,10 @@ class MemberView(RoutedMember, Protocol):
     """What services can read and do on a member."""
 
     @property
+    def refusal(self) -> str:
+        """Why the other members refuse this one; empty if they do not."""
+
+    @property
     def cluster_id(self) -> int:
         """Id of the cluster. Constant."""
 

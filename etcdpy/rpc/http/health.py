@@ -111,6 +111,8 @@ class HealthEndpoints:
             name = name_of(alarm.alarm)
             if name not in excluded:
                 return f"ALARM {'UNKNOWN' if name.isdigit() else name}"
+        if not serializable and self._member.refusal:
+            return f"HISTORY MISMATCH: {self._member.refusal}"
         if not serializable and not self._member.leader_id:
             return "RAFT NO LEADER"
         error = await (self._read_serializable() if serializable else self._read_linearizable())
@@ -164,6 +166,8 @@ class HealthEndpoints:
 
     async def _read_linearizable(self) -> str:
         member, arrived = self._member, self._member.clock()
+        if member.refusal:
+            return member.refusal
         confirmed: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
 
         def done(error: Exception | None) -> None:

@@ -71,6 +71,7 @@ class BackgroundTasks:
         """Run the periodic tasks. Called once in a heartbeat interval."""
         member = self._member
         self.publishing.maybe_publish()
+        member.history.tick(now)
         self._versions.tick(now)
         self.corruption.tick(now)
         self._leases.tick(now)

@@ -63,6 +63,7 @@ def _identity(member: Member) -> Iterator[Family]:
     yield _labelled("etcd_server_id", server_id=f"{member.member_id:x}")
     yield _flags(member.config)
     yield _known_peers(member)
+    yield from _history(member)
     features = family("etcd_server_feature_enabled")
     for name, on in member.config.features.items():
         features.add(int(on), labels(name=name, stage=GATES[name].stage.value))
@@ -89,6 +90,16 @@ def _flags(config: Config) -> Family:
         client_cert_auth=_go_bool(config.client_cert_auth or bool(config.trusted_ca_file)),
         peer_client_cert_auth=_go_bool(config.peer_client_cert_auth or bool(config.peer_trusted_ca_file)),
     )
+
+
+def _history(member: Member) -> Iterator[Family]:
+    history = member.history
+    if history.id:
+        yield _labelled("etcdpy_history_info", history_id=f"{history.id:x}")
+    refused = family("etcdpy_history_mismatch")
+    for remote in sorted(history.foreign):
+        refused.add(1, labels(Remote=f"{remote:x}"))
+    yield refused
 
 
 def _known_peers(member: Member) -> Family:

@@ -11,6 +11,7 @@ import fcntl
 import os
 import stat
 from dataclasses import dataclass
+from functools import partial
 from struct import Struct
 from typing import TYPE_CHECKING
 
@@ -35,6 +36,7 @@ from etcdpy.server.apply.applier import Applier
 from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.quota import Quota
 from etcdpy.server.disk.log_writer import RaftStorage
+from etcdpy.server.history import HISTORY_NAME, History, is_request
 from etcdpy.server.member import Identity
 from etcdpy.server.snapshots import STORAGE_VERSION
 from etcdpy.server.startup.force_new_cluster import new_cluster_entries
@@ -96,6 +98,7 @@ class MemberParts:
     node: RawNode
     state: State
     storage: RaftStorage
+    history: History
     is_new: bool
 
 
@@ -197,19 +200,11 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     if is_new:
         assert cluster is not None, f"no data in {where.wal_dir}, and no cluster to found or join"
         check_no_database(where, databases)
+        wal.remove_file(files, where.wal_dir / HISTORY_NAME)  # left if only the segments were deleted
         _create_wal(where, cluster, files, limits, is_founder=not config.is_joining)
     snapshot_files = wal.SnapshotFiles(where.snap_dir, files=files)
     snapshot_files.remove_temporary_files()
-
-    def open_log_at(mark: wal.SnapshotRecord) -> tuple[wal.Log, wal.Recovered]:
-        return wal.Log.open(
-            where.wal_dir,
-            mark,
-            segment_bytes=limits.segment_bytes,
-            segments_max=config.max_wals,
-            files=files,
-        )
-
+    open_log_at = _log_opener(config, files, limits)
     snapshot, wal_log, recovered = open_newest(snapshot_files, open_log_at)
     snapshot_index = 0 if snapshot is None else snapshot.metadata.index
     backend = _open_backend_at(databases, snapshot_index)
@@ -257,7 +252,42 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     storage = RaftStorage(
         wal_log, snapshot_files, snapshots_max=config.max_snapshots, first_snapshot_index=snapshot_index
     )
-    return MemberParts(identity, node, state, storage, is_new)
+    is_deriving = _is_before_first_request(snapshot, recovered, backend)
+    history = History(files, where.wal_dir, log, snapshot_index, is_deriving=is_deriving)
+    return MemberParts(identity, node, state, storage, history, is_new)
+
+
+def _log_opener(
+    config: Config, files: wal.Files, limits: Limits
+) -> Callable[[wal.SnapshotRecord], tuple[wal.Log, wal.Recovered]]:
+    return partial(
+        wal.Log.open,
+        layout(config).wal_dir,
+        segment_bytes=limits.segment_bytes,
+        segments_max=config.max_wals,
+        files=files,
+    )
+
+
+def _is_before_first_request(
+    snapshot: WireSnapshot | None, recovered: wal.Recovered, backend: Backend
+) -> bool:
+    """Return whether the log proves that no request has been applied since the bootstrap or the restore.
+
+    The bootstrap term has no leader, so a snapshot of that term is the one that a restore has written.
+    """
+    index, term = (0, 0) if snapshot is None else (snapshot.metadata.index, snapshot.metadata.term)
+    if term > BOOTSTRAP_TERM:
+        return False
+    for encoded in recovered.encoded:
+        if index >= backend.consistent_index:
+            break
+        (entry,) = raft_codec.decode_entries([encoded])
+        if is_request(entry):
+            return False
+        index, term = entry.index, entry.term
+    # Otherwise the database has entries that are missing from the log, or that replace those in it.
+    return (index, term) == (backend.consistent_index, backend.consistent_term)
 
 
 def check_no_database(where: Layout, databases: Databases) -> None:

@@ -1,0 +1,151 @@
+"""Data of two clusters that were bootstrapped or restored with the same flags is never merged."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from etcdpy.testing.ports import free_ports
+from tests.support.client import Client
+from tests.support.quorum import MixedCluster
+from tests.support.scrape import fetch
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.cluster
+
+EARLY_SNAPSHOTS = ("--snapshot-count=5", "--snapshot-catchup-entries=1")
+
+
+def history_id(member):
+    found = re.search(r'etcdpy_history_info\{history_id="(\w+)"', fetch(member.endpoint, "/metrics").text)
+    return found and found[1]
+
+
+def history_ids(cluster):
+    return {history_id(member) for member in cluster.running()}
+
+
+def write(member, prefix, count):
+    with Client(member.endpoint) as client:
+        for number in range(count):
+            client.put(b"%b%d" % (prefix, number), b"v")
+
+
+def move_data(members, source, target):
+    for member in members:
+        (member.directory / (member.name + source)).rename(member.directory / (member.name + target))
+
+
+def check_refused(cluster, member):
+    """Start a member, and check that it says why it is not ready, and keeps running."""
+    metrics, flags = f"127.0.0.1:{free_ports(1)[0]}", cluster.flags
+    cluster.flags = (*flags, f"--listen-metrics-urls=http://{metrics}")
+    cluster.launch(member)
+    cluster.flags = flags
+    eventually(lambda: "HISTORY MISMATCH" in fetch(metrics, "/health").text)
+    ready = fetch(metrics, "/readyz")
+    assert ready.status == 503
+    assert "another history" in ready.text
+    assert "history ID mismatch" in member.log_tail()
+    assert member.is_running
+    cluster.kill(member)
+
+
+def test_an_old_volume_is_refused_after_the_cluster_was_bootstrapped_again(candidate, tmp_path):
+    with MixedCluster(tmp_path, [candidate] * 3) as cluster:
+        first, second, _ = cluster.members
+        write(first, b"old", 3)
+        (old_id,) = history_ids(cluster)
+        cluster.kill_all()
+        move_data(cluster.members, "", ".old")
+        cluster.start_all()
+        write(first, b"new", 6)
+        (new_id,) = history_ids(cluster)
+        assert None is not old_id != new_id is not None
+        cluster.stop_member(first)
+        move_data([first], "", ".new")
+        move_data([first], ".old", "")
+        check_refused(cluster, first)
+        write(second, b"more", 1)
+
+        # Its data is intact, and a forced cluster continues the history.
+        cluster.kill_all()
+        cluster.flags = ("--force-new-cluster",)
+        cluster.start_member(first)
+        assert history_id(first) == old_id
+        with Client(first.endpoint) as client:
+            assert [pair.key for pair in client.range(b"a", range_end=b"z").kvs] == [
+                b"old0",
+                b"old1",
+                b"old2",
+            ]
+
+
+def restore(cluster, member, file):
+    names = ("--name=", "--data-dir=", "--initial-cluster=", "--initial-advertise-peer-urls=")
+    flags = [flag for flag in cluster._arguments(member) if flag.startswith(names)]
+    command = [Path(sys.executable).with_name("etcdpyutl"), "snapshot", "restore", str(file), *flags]
+    subprocess.run(command, check=True, capture_output=True, timeout=60)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", [(), EARLY_SNAPSHOTS], ids=["log", "snapshot"])
+def test_a_restore_begins_a_new_history_that_a_late_member_shares(candidate, tmp_path, flags):
+    with MixedCluster(tmp_path, [candidate] * 3, flags) as cluster:
+        *early, late = cluster.members
+        (old_id,) = history_ids(cluster)
+        assert cluster.ctl("snapshot", "save", str(tmp_path / "saved.db"), members=[late])
+        cluster.kill_all()
+        move_data(cluster.members, "", ".old")
+        for member in early:
+            restore(cluster, member, tmp_path / "saved.db")
+            cluster.launch(member)
+        for member in early:
+            cluster.wait_ready(member)
+        write(early[0], b"key", 20)
+        move_data([late], ".old", "")
+        check_refused(cluster, late)
+        move_data([late], "", ".old")
+        restore(cluster, late, tmp_path / "saved.db")
+        cluster.start_member(late)
+        assert ("applied snapshot" in late.log_path.read_text()) == bool(flags)
+        (new_id,) = history_ids(cluster)
+        assert new_id not in (None, old_id)
+        cluster.check_equal_data(1)
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [pytest.param((), id="log", marks=pytest.mark.slow), pytest.param(EARLY_SNAPSHOTS, id="snapshot")],
+)
+def test_a_member_that_joins_gets_the_id_and_an_upgraded_one_has_none(candidate, tmp_path, flags):
+    with MixedCluster(tmp_path, [candidate], flags) as cluster:
+        (first,) = cluster.members
+        write(first, b"key", 20)
+        known = history_id(first)
+        joiner = cluster.new_member("joiner", candidate)
+        cluster.join(joiner, learner=True)
+        assert ("applied snapshot" in joiner.log_path.read_text()) == bool(flags)
+        assert history_id(joiner) == known is not None
+        cluster.stop_member(joiner)
+        (tmp_path / "joiner/member/wal/history").unlink()  # as in a directory of an earlier release
+        cluster.start_member(joiner)
+        assert history_id(joiner) is None
+        write(first, b"more", 1)
+        cluster.wait_for_revision(22)
+
+
+@pytest.mark.slow
+def test_an_id_without_its_log_is_discarded(candidate, tmp_path):
+    with MixedCluster(tmp_path, [candidate]) as cluster:
+        (member,) = cluster.members
+        old_id = history_id(member)
+        cluster.stop_member(member)
+        for path in [*tmp_path.glob("m1/member/wal/*.wal"), *tmp_path.glob("m1/member/snap/*")]:
+            path.unlink()
+        cluster.start_member(member)
+        assert history_id(member) not in (None, old_id)

@@ -1,0 +1,121 @@
+"""Where a member gets its history id from, and that no crash or earlier release leaves it a wrong one."""
+
+import random
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from etcdpy.logs.logger import Logger
+from etcdpy.raft.codec import encode_entry
+from etcdpy.raft.messages import Entry, EntryType
+from etcdpy.server.history import HISTORY_NAME, NO_HISTORY, REPEAT_S, History
+from etcdpy.server.startup.bootstrap import _is_before_first_request
+from etcdpy.testing.simulation.disk import SimDisk
+
+WAL = Path("/wal")
+ADDED = Entry(1, 1, EntryType.CONF_CHANGE, b"a member")
+ELECTED = Entry(2, 2)
+FIRST, SECOND = Entry(2, 3, data=b"first"), Entry(2, 4, data=b"second")
+
+
+@pytest.fixture
+def disk():
+    disk = SimDisk()
+    disk.make_directory(WAL)
+    return disk
+
+
+def start(disk, snapshot_index=0):
+    return History(disk, WAL, Logger.silent(), snapshot_index, is_deriving=True)
+
+
+def after_crash(disk, snapshot_index=0):
+    return start(disk.after_crash(random.Random(1)), snapshot_index)
+
+
+def test_the_id_is_that_of_the_first_request_and_is_durable_at_once(disk):
+    history = start(disk)
+    history.derive([ADDED, ELECTED])
+    assert (history.id, history.is_deriving) == (NO_HISTORY, True)
+    history.derive([FIRST, SECOND])
+    first = history.id
+    assert not history.is_deriving
+    assert after_crash(disk).id == first != NO_HISTORY
+    history.derive([FIRST])
+    assert history.id == first
+    history.derive([SECOND])
+    assert history.id != first
+
+
+def test_a_full_disk_delays_the_file_but_not_the_id(disk):
+    history = start(disk)
+    disk.allow(0)
+    history.derive([FIRST])
+    assert history.id != NO_HISTORY == after_crash(disk).id
+    disk.allow(None)
+    history.tick(REPEAT_S)
+    assert after_crash(disk).id == history.id
+
+
+def test_a_damaged_file_counts_as_no_id(disk):
+    start(disk).derive([FIRST])
+    content = disk.read(WAL / HISTORY_NAME)
+    for position in range(len(content)):
+        flipped = content[:position] + bytes([content[position] ^ 1]) + content[position + 1 :]
+        for damaged in (flipped, content[:position]):
+            disk.write(WAL / HISTORY_NAME, damaged)
+            assert start(disk).id == NO_HISTORY
+
+
+def test_the_id_of_a_snapshot_counts_only_once_that_is_installed(disk):
+    history = start(disk)
+    history.offer(50, 0xAA)
+    assert history.id == after_crash(disk).id == after_crash(disk, 60).id == NO_HISTORY
+    restarted = disk.after_crash(random.Random(1))
+    assert start(restarted, 50).id == after_crash(restarted, 70).id == 0xAA
+    history.offer(60, 0xBB)
+    history.snapshot_installed(50)
+    assert history.id == after_crash(disk).id == 0xAA
+
+
+def test_a_snapshot_without_an_id_ends_the_deriving_and_keeps_a_known_id(disk):
+    history = start(disk)
+    history.offer(40, 0xAA)
+    history.snapshot_installed(50)
+    assert (history.id, history.is_deriving) == (NO_HISTORY, False)
+    history.offer(60, 0xBB)
+    history.snapshot_installed(60)
+    history.snapshot_installed(70)
+    assert history.id == 0xBB
+
+
+@pytest.mark.parametrize(
+    ("snapshot", "log", "applied", "derives"),
+    [
+        pytest.param(None, [], (0, 0), True, id="joins"),
+        pytest.param(None, [ADDED], (0, 0), True, id="bootstrapped"),
+        pytest.param((1, 1), [], (1, 1), True, id="restored"),
+        pytest.param(None, [ADDED, ELECTED, FIRST], (2, 2), True, id="crashed before the first request"),
+        pytest.param(None, [ADDED, ELECTED, FIRST, SECOND], (3, 2), False, id="upgraded"),
+        pytest.param((4, 2), [], (4, 2), False, id="imported, or snapshot installed by an earlier release"),
+        pytest.param(None, [ADDED, ELECTED], (3, 2), False, id="database ahead of the log"),
+        pytest.param(None, [ADDED, ELECTED], (2, 3), False, id="applied entry replaces that of the log"),
+    ],
+)
+def test_only_a_member_that_has_applied_no_request_derives(snapshot, log, applied, derives):
+    head = snapshot and SimpleNamespace(metadata=SimpleNamespace(index=snapshot[0], term=snapshot[1]))
+    recovered = SimpleNamespace(encoded=[encode_entry(entry) for entry in log])
+    backend = SimpleNamespace(consistent_index=applied[0], consistent_term=applied[1])
+    assert _is_before_first_request(head, recovered, backend) == derives
+
+
+def test_a_member_is_refused_when_the_other_voters_are_no_quorum(disk):
+    history = start(disk)
+    history.derive([FIRST])
+    history.report_peer(2, 0xAA)
+    history.report_peer(9, 0xAA)
+    assert not history.is_refused([1, 2, 3])
+    assert history.is_refused([1, 2])
+    history.report_peer(2, NO_HISTORY)
+    assert not history.is_refused([1, 2])
