@@ -133,6 +133,7 @@ async function post(path, request, {signal, timeoutMs = 0}, read) {
       if (!(error instanceof CallError && error.needsSignIn)) {
         throw error;
       }
+      // The member has refused the call before executing it, so it may be repeated.
       // Another call may have led to a new token meanwhile.
       if (token === usedToken && !(await requestSignIn())) {
         throw new CallError(UNAUTHENTICATED, "You are not signed in.");
@@ -145,7 +146,12 @@ async function post(path, request, {signal, timeoutMs = 0}, read) {
 async function send(path, request, signal) {
   const response = await fetch(path, {
     method: "POST",
-    headers: {"Content-Type": "application/json", ...(token === null ? {} : {Authorization: token})},
+    headers: {
+      "Content-Type": "application/json",
+      // The browser may repeat the request when its connection ends. The member accepts each id once.
+      "X-Console-Request": crypto.getRandomValues(new Uint32Array(4)).join("-"),
+      ...(token === null ? {} : {Authorization: token}),
+    },
     body: JSON.stringify(request),
     credentials: "same-origin", // for a client certificate; there are no cookies
     signal,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.http1.messages import Response
 from etcdpy.http1.responses import clean_path, not_found, redirect
+from etcdpy.rpc.http.browser_repeats import BrowserRepeats
 from etcdpy.rpc.http.gateway import PREFIX
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ class HttpRouter:
     ) -> None:
         self._gateway = gateway
         self._access = access
+        self._repeats = BrowserRepeats()
         self._routes = dict(routes)
         self._prefixes = [path for path in self._routes if path.endswith("/") and path != "/"]
 
@@ -50,6 +52,8 @@ class HttpRouter:
             request.extra_headers = self._access.headers(request)
             if request.method == "OPTIONS":
                 return Response()
+        if (refusal := self._repeats.check(request.headers)) is not None:
+            return refusal
         path = request.path
         if self._gateway is not None and self._gateway.serves(path):
             return await self._gateway.handle(request)
