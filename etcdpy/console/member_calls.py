@@ -35,6 +35,10 @@ STATUS_S = 2.0
 CALL_S = 600.0
 
 
+class _MayRepeat(RpcError):
+    """A URL is unavailable, and the call was not sent or only reads. So the next URL may get it."""
+
+
 class MemberCalls:
     """Calls methods of the JSON gateway on other members, with the token of the caller."""
 
@@ -68,9 +72,7 @@ class MemberCalls:
             begin = time.perf_counter()
             try:
                 text = await self._call(url, method, body, token)
-            except RpcError as raised:
-                if raised.code is not Code.UNAVAILABLE:
-                    raise
+            except _MayRepeat as raised:
                 error = raised
                 continue
             took_ms = 1000 * (time.perf_counter() - begin)
@@ -82,7 +84,7 @@ class MemberCalls:
         import grpc
 
         from etcdpy.client import EtcdError, rpcs
-        from etcdpy.client.errors import error_from_rpc
+        from etcdpy.client.errors import NotSent, error_from_rpc
         from etcdpy.client.settings import Endpoint
 
         rpc = getattr(rpcs, METHODS[method])
@@ -102,6 +104,8 @@ class MemberCalls:
             await transport.close()
         # grpcio's text about a failed connection is long, and the reason is at its end.
         text = error.text.rpartition(": ")[2] if "last error: " in error.text else error.text
+        if isinstance(error, NotSent) or (rpc.repeatable and error.code is grpc.StatusCode.UNAVAILABLE):
+            raise _MayRepeat(Code.UNAVAILABLE, text)
         raise RpcError(Code(error.code.value[0]), text)
 
     def _transport(self, url: str) -> AsyncTransport:

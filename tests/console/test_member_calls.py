@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
@@ -17,6 +18,7 @@ from etcdpy.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.rpc.grpc.errors import Code, RpcError
 from etcdpy.testing.ports import free_ports
+from tests.client.test_client_retries import ScriptedServer, stop_during_call
 from tests.support.inprocess import run
 from tests.support.pki import Authority
 
@@ -113,3 +115,25 @@ def test_client_urls_that_serve_grpc_only(tmp_path: Path) -> None:
             await server.stop()
 
     run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("method", "is_repeated"),
+    [(STATUS, True), ("maintenance/defragment", False), ("maintenance/transfer-leadership", False)],
+)
+def test_only_a_read_goes_to_the_next_url_after_it_was_sent(tmp_path, method, is_repeated):
+    async def scenario():
+        # Nothing listens at the first URL, so no call is sent there.
+        endpoints = (f"127.0.0.1:{free_ports(1)[0]}", failing.endpoint, working.endpoint)
+        calls = calls_to(Config.for_test(tmp_path), *(f"http://{one}" for one in endpoints))
+        with contextlib.suppress(RpcError):
+            await calls.forward("7", method, b"{}", None)
+        await calls.close()
+
+    failing, working = ScriptedServer(stop_during_call), ScriptedServer()
+    try:
+        run(scenario())
+    finally:
+        failing.stop()
+        working.stop()
+    assert (len(failing.calls), len(working.calls)) == (1, int(is_repeated))
