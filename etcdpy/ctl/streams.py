@@ -158,7 +158,8 @@ class ResumingWatch:
         elif response.created and self._request.start_revision:
             pass  # the events from the requested revision on are still to come
         elif response.watch_id >= 0:  # a requested progress notification has -1 and may overtake events
-            self._request.start_revision = response.header.revision + 1
+            # A member that is behind reports an older revision, whose events must not be delivered again.
+            self._request.start_revision = max(self._request.start_revision, response.header.revision + 1)
 
     def request_progress(self) -> None:
         """Request a progress notification from the server."""

@@ -247,6 +247,23 @@ def test_watch_without_events_continues_where_it_was_interrupted() -> None:
     assert start_revisions[:3] == [0, 11, 21]
 
 
+def test_progress_of_a_member_that_is_behind_does_not_repeat_events() -> None:
+    """Otherwise `make-mirror` would write them twice, and `watch` would run its command twice."""
+    start_revisions: list[int] = []
+
+    def respond(requests: Iterator[pb.WatchRequest], _: object) -> Iterator[pb.WatchResponse]:
+        start_revisions.append(next(requests).create_request.start_revision)
+        yield pb.WatchResponse(header=pb.ResponseHeader(revision=20), created=True)
+        yield pb.WatchResponse(header=pb.ResponseHeader(revision=20))
+
+    with (
+        StreamServer(rpcs.WATCH, respond) as server,
+        run_in_background(OURS, server, "watch", "k", "--rev=26") as watch,
+    ):
+        assert [watch.read_line() for _ in range(2)] == ["progress notify: 20"] * 2
+    assert start_revisions[:2] == [26, 26]
+
+
 def test_member_add_prints_the_same_as_etcdctl(reference: Kind, tmp_path: Path) -> None:
     """Ids and the order of members depend on the time, so they are masked."""
     outputs: list[list[str]] = []
