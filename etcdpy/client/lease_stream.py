@@ -64,6 +64,8 @@ class LeaseState:
 
     def confirm(self, sent_at: float, ttl_s: int) -> None:
         """Record that the server has granted or renewed the lease by a request sent at `sent_at`."""
+        if ttl_s < self.ttl_s:  # these times were computed from a TTL that the lease does not have
+            self.deadline = self.next_renewal = 0.0
         self.deadline = max(self.deadline, sent_at + ttl_s)
         self.next_renewal = max(self.next_renewal, sent_at + ttl_s / RENEWALS_PER_TTL)
         self.ttl_s = ttl_s
@@ -214,6 +216,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         return bool(self._leases)
 
     def on_open(self) -> None:
+        # Renewing again is harmless: a second or late renewal can only make the server keep a lease longer.
         self._sent_at.clear()
         now = clock()
         for lease in self._leases.values():
@@ -234,6 +237,8 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         if response.TTL <= _TTL_GONE:
             self.mark_gone(response.ID)
         elif (lease := self._leases.get(response.ID)) is not None:
+            if lease.ttl_s > response.TTL:
+                self._wake_timer()
             lease.confirm(sent_at, response.TTL)
 
     def on_failure(self, error: EtcdError) -> None:

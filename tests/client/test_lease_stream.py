@@ -95,3 +95,13 @@ def test_time_counts_while_the_machine_is_suspended(stream, monkeypatch):
     lease, real = add_lease(stream, lease_stream.clock), time.clock_gettime
     monkeypatch.setattr(time, "clock_gettime", lambda id: real(id) + TTL_S * (id == time.CLOCK_BOOTTIME))
     assert lease.is_lost
+
+
+def test_shorter_ttl_in_a_response_replaces_the_assumed_one(stream, clock):
+    """`etcdpyctl lease keep-alive` has to guess the TTL, and another client can grant an id again."""
+    lease = add_lease(stream, clock)
+    stream.on_open()
+    stream.on_response(pb.LeaseKeepAliveResponse(ID=1, TTL=60))
+    assert stream._renew_due_leases() <= 20
+    clock.advance(60)
+    assert lease.is_lost
