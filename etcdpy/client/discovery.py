@@ -14,7 +14,7 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from etcdpy.client import op, rpcs
+from etcdpy.client import compare, op, rpcs
 from etcdpy.client.arguments import checked_ttl
 from etcdpy.client.errors import Closed, EtcdError, LeaseNotFound
 from etcdpy.client.keys import prefix
@@ -28,6 +28,7 @@ from etcdpy.client.view_follower import Follower
 if TYPE_CHECKING:
     from typing import Self
 
+    from etcdpy.client.base import Calls
     from etcdpy.client.keys import Key
     from etcdpy.client.lease import BaseLease, LeaseCalls
 
@@ -67,6 +68,16 @@ def decode_instance(value: bytes) -> Instance:
     if not isinstance(address, str) or not address:
         raise ValueError('an instance is a JSON object with an address in "Addr"')
     return Instance(address, fields.get("metadata"))
+
+
+async def write_registration(client: Calls, key: bytes, value: bytes, lease: int) -> int:
+    """Write a key unless it is written after this call has begun. Return the revision of the store.
+
+    The condition makes the request safe to repeat: a second or late copy replaces no newer registration.
+    """
+    revision = (await client._run(op.get(key, count_only=True))).header.revision
+    txn = op.txn(compare.mod_revision(key, "<", revision + 1), op.put(key, value, lease=lease))
+    return (await client._send(rpcs.TXN, txn.request, repeatable=True, writes=True)).header.revision
 
 
 class BaseService(BaseView[Instance]):
@@ -197,13 +208,12 @@ class BaseRegistration:
                 await lease._revoke()
         self._follower.check_open()
         try:
-            request = op.put(self.key, self._value, lease=lease.id).request
-            response = await client._send(rpcs.PUT, request, repeatable=True, writes=True)
+            revision = await write_registration(client, self.key, self._value, lease.id)
         except LeaseNotFound:
             client._lease_stream.mark_gone(lease.id)
             raise
         self._written_with = lease.id
-        return response.header.revision
+        return revision
 
 
 class Registration(BaseRegistration, SyncMixin):

@@ -243,7 +243,11 @@ class LineEntry(ABC):
             await self._withdraw(claim)
 
     async def _create_key(self, claim: Claim, value: bytes, *conditions: Compare) -> None:
-        """Write `claim.key` unless it exists, and record its revision. The request can be repeated."""
+        """Write `claim.key` unless it exists, and record its revision.
+
+        The request can be repeated, because a second copy finds the key. A copy that is applied after the
+        claim has ended is refused or undone: see `is_write_uncertain`.
+        """
         assert claim.lease is not None
         put = op.put(claim.key, value, lease=claim.lease.id)
         txn = op.txn([compare.missing(claim.key), *conditions], [put, op.get(claim.key)], op.get(claim.key))
@@ -263,12 +267,19 @@ class LineEntry(ABC):
         assert isinstance(found, GetResult), f"{found!r} is not the result of the read"
         claim.revision = 0 if found.kv is None else found.kv.create_revision
         claim.check_key(found.kv)
+        if found.kv is not None and found.kv.value != value:
+            # An earlier claim with this lease has written the key. The condition holds for one copy only.
+            replace = op.txn(compare.mod_revision(claim.key, "==", found.kv.mod_revision), put)
+            await self._repeat(claim, lambda: self._client._run(replace))
 
     async def _read(self, claim: Claim, operation: op.Operation[T]) -> T:
         return await self._repeat(claim, lambda: self._client._run(operation))
 
     async def _repeat(self, claim: Claim, call: Callable[[], Awaitable[T]]) -> T:
-        """Repeat a call after failures of members, until the claim ends or its wait has timed out."""
+        """Repeat a call after failures of members, until the claim ends or its wait has timed out.
+
+        The call must be a read, or a transaction whose own writes make its conditions false.
+        """
         while True:
             try:
                 return await call()

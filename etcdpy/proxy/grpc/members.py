@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import prefix as keys_with_prefix
+from etcdpy.client.discovery import write_registration
 from etcdpy.client.errors import EtcdError
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -44,10 +45,11 @@ class Registration:
         """Register this proxy, and again whenever its lease is lost, until the task is cancelled."""
         metadata = json.dumps({"name": socket.gethostname()}, separators=(",", ":"))
         value = json.dumps({"Op": ADDED, "Addr": self.address, "Metadata": metadata}, separators=(",", ":"))
+        key = self.prefix + b"/" + self.address.encode()
         while True:
             try:
                 async with client.lease(self.ttl_s) as lease:
-                    await client.put(self.prefix + b"/" + self.address.encode(), value, lease=lease)
+                    await write_registration(client, key, value.encode(), lease.id)
                     log.info("registered session with lease", addr=self.address, **{"lease-ttl": self.ttl_s})
                     await lease.wait_lost()
                 log.warn("session expired; possible network partition or server restart")
