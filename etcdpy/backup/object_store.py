@@ -24,7 +24,8 @@ PART_BYTES: Final = 8 << 20
 CONNECT_TIMEOUT: Final = timedelta(seconds=5)
 # No request carries much more than a part, which needs 140 kB/s.
 REQUEST_TIMEOUT: Final = timedelta(seconds=60)
-# Callers report a failure and try again, so the library only bridges short faults.
+# Callers report a failure and try again, so the library only bridges short faults. Its repeats are harmless:
+# a creation is conditional (see `Store.create`), each upload has a new name, and deleted files are obsolete.
 RETRIES: Final = {"max_retries": 3, "retry_timeout": timedelta(seconds=10)}
 REASON_LENGTH_MAX: Final = 400
 SECRET_LENGTH_MIN: Final = 4  # hiding a shorter value would hide parts of all words

@@ -28,7 +28,11 @@ class Store(Protocol):
     is_remote: bool
 
     def create(self, name: str, data: bytes) -> bool:
-        """Write a whole file, atomically and durably. Return False and change nothing if the name exists."""
+        """Write a whole file, atomically and durably. Return False and change nothing if the name exists.
+
+        The existing file may be the caller's own, if the request was repeated after a lost response. So a
+        caller that gets False reads the file to learn what the store has.
+        """
 
     def upload(self, name: str) -> Upload:
         """Begin a large file that is written in pieces.

@@ -249,7 +249,7 @@ class LeaseCalls(Calls):
             pb.LeaseKeepAliveRequest(ID=lease),
             timeout=self._timeout,
             endpoint=self._endpoint,
-            repeatable=True,
+            repeatable=True,  # the TTL is counted from the first attempt, so a later one only adds time
         )
         if response.TTL <= 0:
             raise LeaseNotFound(TEXT_NOT_FOUND, grpc.StatusCode.NOT_FOUND)

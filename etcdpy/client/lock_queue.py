@@ -135,6 +135,7 @@ class QueueEntry(LineEntry):
             if found is None:
                 return
             revision = found.create_revision
+        # The condition makes this repeatable: the key of a later claim has another creation revision.
         txn = op.txn(compare.create_revision(claim.key, "==", revision), op.delete(claim.key))
         await self._client._send(rpcs.TXN, txn.request, repeatable=True, writes=True)
 

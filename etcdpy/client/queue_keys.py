@@ -160,9 +160,10 @@ class QueueKeys:
     def take(
         self, delivery: Delivery, entry: bytes, is_first: Compare, token: bytes, lease: int
     ) -> op.KeyOperation[TxnResult]:
-        """Return a transaction that takes an item and leaves the line. It can be repeated.
+        """Return a transaction that takes an item and leaves the line.
 
-        Both branches read the owner, the item and the worker's entry in the line.
+        It can be repeated, because `is_first` is false once it has deleted the worker's entry in the line.
+        Both branches read the owner, the item and that entry.
         """
         item, slot, owner = self.items + delivery.id, self._slot(delivery), self.owner(delivery)
         conditions = [is_first, *delivery.conditions]

@@ -2,7 +2,8 @@
 
 The rules are those of etcd's own client. A call that was certainly not sent goes to the next endpoint. A
 repeatable call does so also when it may have been executed. No other call is sent twice. An exception is a
-rejected token, which is replaced: the server checks the token before it executes the call.
+rejected token, which is replaced: the server checks the token before it executes the call. Only Lock and
+Campaign check it again after writing their key; a repeat with the same lease uses the same key.
 """
 
 from __future__ import annotations

@@ -5,7 +5,8 @@ call. `tests/client/test_client_rpcs.py` compares the table with the service des
 
 `repeatable` means that a second execution of the same request changes nothing, so the call can be sent again
 when it is unknown whether it was executed. Writes are not repeatable: a second put would create another
-revision and could overwrite what another client has written in between.
+revision and could overwrite what another client has written in between. A second Authenticate only creates
+another token, which expires unused.
 """
 
 from __future__ import annotations

@@ -144,6 +144,8 @@ class Settings:
             # A new client must not inherit the backoff of an earlier one that failed.
             ("grpc.use_local_subchannel_pool", 1),
             ("grpc.enable_http_proxy", 0),
+            # A service config from DNS could make grpcio repeat writes. Without one, it repeats only a call
+            # that it has not sent, or that the server has declared unprocessed (RFC 9113, section 8.7).
             ("grpc.service_config_disable_resolution", 1),
             # Statistics for grpcio's debugging service, which cost each call about 2 % of its time.
             ("grpc.enable_channelz", 0),

@@ -2,6 +2,7 @@
 
 All reads of one attempt see the same revision. Its writes are collected and sent as one etcd transaction, on
 the condition that no key that was read has changed since. If the condition fails, the function runs again.
+Nothing was written then. An error of the commit is raised, because its outcome may be unknown.
 """
 
 from __future__ import annotations

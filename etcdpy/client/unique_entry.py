@@ -54,6 +54,7 @@ class UniqueEntry(LineEntry):
         await self._create_key(claim, value, compare.missing(self._left_key(claim)))
 
     async def _delete_key(self, claim: Claim) -> None:
+        # Repeatable: each deletion compares the claim's revision, or has a key that no later claim gets.
         request = op.txn((), self._deletions(claim)).request
         try:
             await self._client._send(rpcs.TXN, request, repeatable=True, writes=True)

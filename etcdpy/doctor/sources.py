@@ -136,7 +136,7 @@ class RemoteSource:
             return Contact(url=self.url, failure=_call_failure(error))
 
     def call(self, rpc: rpcs.UnaryRpc[Request, Response], request: Request, token: str) -> Response:
-        """Call a method, again after errors that pass. Raises EtcdError."""
+        """Call a method. It is repeated only as `etcdpy.client.retry` allows. Raises EtcdError."""
         is_hash = isinstance(request, pb.HashKVRequest)
         timeout_s = self._access.hash_timeout_s if is_hash else self._timeout_s
         caller = self._caller.with_metadata(self._metadata(token))

@@ -67,6 +67,7 @@ async def promote(member: Member, log: Logger, root_password: str) -> None:
             if all(one.view is None for one in listings):
                 listings += await api.list_members(api.join_urls)
             try:
+                # Repeating is harmless: the cluster refuses to promote a member that is a voter already.
                 await api.client_for(member.cluster_id, listings).member_promote(member.member_id)
             except EtcdError as error:
                 if member.is_learner:
@@ -132,6 +133,10 @@ class _Steps:
             await self._waiting.pause("no member reports the version of the cluster")
 
     async def _change(self, step: Add | Remove) -> None:
+        """Send one change. After an error, the next survey decides whether it is sent again.
+
+        The cluster refuses a second or late copy: the peer URLs are taken, or the removed id is gone.
+        """
         try:
             client = self._api.client_for(step.view.cluster_id, self._survey.listings)
             if isinstance(step, Remove):

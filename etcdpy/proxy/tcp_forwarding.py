@@ -78,7 +78,10 @@ class Forwarder:
         task.add_done_callback(self._tasks.discard)
 
     async def _connect(self, client: _ClientConnection) -> None:
-        """Connect a client to the first target that accepts, or close it."""
+        """Connect a client to the first target that accepts, or close it.
+
+        Only connecting is repeated. The client's bytes go to one target, so no request is sent twice.
+        """
         while (target := self.pick()) is not None:
             try:
                 await _open(target, partial(_TargetConnection, client))

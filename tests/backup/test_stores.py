@@ -332,6 +332,48 @@ def refusing(monkeypatch):
         thread.join()
 
 
+class LosingResponses(Refusing):
+    """Creates files like S3, but reports an error after each creation."""
+
+    def do_PUT(self):
+        data = self.rfile.read(int(self.headers["Content-Length"]))
+        if "If-None-Match" not in self.headers:
+            self.server.files[self.path] = data
+            self.respond(200)
+        elif self.path in self.server.files:
+            self.server.requests.append(self.path)
+            self.respond(412)
+        else:
+            self.server.files[self.path] = data
+            self.respond(500)
+
+    def do_GET(self):
+        data = self.server.files[self.path]
+        self.respond(206, data, {"Content-Range": f"bytes 0-{len(data) - 1}/{len(data)}"})
+
+    def do_DELETE(self):
+        del self.server.files[self.path]
+        self.respond(204)
+
+    def respond(self, status, body=b"", headers=()):
+        self.send_response(status)
+        for name, value in {"ETag": "1", "Content-Length": len(body), **dict(headers)}.items():
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(body)
+
+
+def test_a_creation_that_the_library_repeats_is_recognized_as_our_own(refusing):
+    refusing.RequestHandlerClass, refusing.files = LosingResponses, {}
+    store = open_store(f"s3://bucket/folder?endpoint=http://127.0.0.1:{refusing.server_port}&region=any")
+    check_conditional_creation(store)
+    history = History(store)
+    header, manifest = history.segment(1, 5), history.base(5)
+    assert len(refusing.requests) == 4, "the probe, the timeline, the segment and the manifest"
+    assert history.archive.read_segment(history.id, 1) == (header, history.entries(1, 5))
+    history.archive.check_base(manifest)
+
+
 GOOGLE_ACCOUNT = {"disable_oauth": True, "client_email": "", "private_key": "", "private_key_id": ""}
 AZURE = {"AZURE_STORAGE_ACCOUNT_NAME": "account"}
 

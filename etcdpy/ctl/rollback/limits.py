@@ -124,6 +124,7 @@ def _fits(history: History, request: pb.TxnRequest) -> bool:
 
 
 def _send(history: History, request: pb.TxnRequest) -> None:
+    # Repeatable, because the writes of a probe depend on a comparison that is never true.
     run_sync(history.client.caller.call(rpcs.TXN, request, repeatable=True))
 
 

@@ -1,4 +1,9 @@
-"""Writes the pending changes of a plan, in transactions that fail if one of their keys has changed."""
+"""Writes the pending changes of a plan, in transactions that fail if one of their keys has changed.
+
+Changes with an unknown outcome are sent again. The comparisons then fail for whichever copy comes second,
+with one exception: etcd cannot tell a deleted key from one that never existed. So a delayed transaction that
+only creates keys succeeds again if other clients have deleted all of them in the meantime.
+"""
 
 from __future__ import annotations
 

@@ -181,6 +181,7 @@ class Forwarding:
                 call.resume_reading()
             request = decode_request(rpc.request, data)
             self._namespace.enter(request)
+            # Every attempt is sent after the client's request, from which the client counts the TTL.
             response = await caller.call(rpc, request, timeout=TIMEOUT_S, repeatable=True)
             call.send(response.SerializeToString())
         call.finish()
