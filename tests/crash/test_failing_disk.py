@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import re
@@ -74,8 +75,18 @@ def test_a_damaged_database_stops_the_member(tmp_path: Path) -> None:
 def fill_volume(server: Server, leave_bytes: int = 0) -> Path:
     """Take the free space of a member's volume, as another program would. Return the file."""
     path = Path(f"/proc/{server.pid}/root{server.data_directory}/filler")
-    with path.open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(path).free - leave_bytes)
+
+    def fill() -> bool:
+        with path.open("wb") as file:
+            try:
+                os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(path).free - leave_bytes)
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
+                return False  # the member has written since the free space was read
+        return True
+
+    eventually(fill)
     return path
 
 
