@@ -13,7 +13,7 @@ import os
 import re
 import ssl
 import time
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 import grpc
@@ -26,6 +26,7 @@ from etcdpy.tls.settings import Setup, file_stamps
 
 if TYPE_CHECKING:
     from etcdpy.client.settings import Endpoint, Option, Settings
+    from etcdpy.tls.contexts import Observer
     from etcdpy.tls.tunnel import Tunnel
 
     # The target, options and credentials of a channel.
@@ -36,6 +37,18 @@ CHECK_INTERVAL_S: Final = 1.0
 # A replaced channel that cannot connect is closed after this time, when no call is about to use it any more.
 RETIRE_S: Final = 2.0
 _HANDSHAKE_FAILURE: Final = re.compile(r"(?i)\b(ssl|tls|tsi)[ _]|verification|peer name|empty address list")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TunneledTls(Tls):
+    """TLS settings for a server's own calls. They always use a tunnel, because grpcio accepts too much.
+
+    Attributes:
+        is_strict: refuse the flaws that are otherwise reported to `observer`.
+    """
+
+    is_strict: bool = True
+    observer: Observer | None = None
 
 
 class Routes:
@@ -64,7 +77,10 @@ class Routes:
 
     def find(self, endpoint: Endpoint) -> Route:
         """Return the route for a new channel. Blocks, and raises like `Settings.connection`."""
-        if endpoint not in self._tunnels:
+        if isinstance(self._tls, TunneledTls) and endpoint.is_secure(self._tls):
+            if endpoint not in self._tunnels and not self.open_tunnel(endpoint):
+                raise OSError(self._reasons.get(endpoint, "the client is closed"))
+        elif endpoint not in self._tunnels:
             try:
                 options, credentials = self._settings_for(endpoint).connection(endpoint)
             except NotSent as error:
@@ -133,13 +149,27 @@ class Routes:
         ca, cert, key = (None if one == b"" else one for one in self._files)
         if ca is None and not any(map(os.environ.get, ("SSL_CERT_FILE", "SSL_CERT_DIR"))):
             ca = os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH") or None  # limits what grpcio trusts
+        is_strict, observer = (tls.is_strict, tls.observer) if isinstance(tls, TunneledTls) else (True, None)
         setup = Setup(
-            is_server=False, cert=cert, key=key, ca=ca, verifies=tls.verify, is_strict=True, protocols=["h2"]
+            is_server=False,
+            cert=cert,
+            key=key,
+            ca=ca,
+            verifies=tls.verify,
+            is_strict=is_strict,
+            protocols=["h2"],
         )
         address = endpoint.path if endpoint.is_unix else (endpoint.host, endpoint.port)
         name = tls.server_name or endpoint.host or "localhost"
         try:
-            tunnel = Tunnel(setup, address, name, self._settings.dial_timeout)
+            tunnel = Tunnel(
+                setup,
+                address,
+                name,
+                self._settings.dial_timeout,
+                observer,
+                is_lazy=isinstance(tls, TunneledTls),
+            )
         except OSError as error:
             self._reasons[endpoint] = str(error)
             return False

@@ -120,9 +120,9 @@ class MemberCalls:
 
 def client_tls(config: Config) -> Tls:
     """Return the TLS settings with which this member calls the client ports of others."""
-    from etcdpy.client import Tls
+    from etcdpy.client.routes import TunneledTls
 
-    return Tls(
+    return TunneledTls(
         # --trusted-ca-file is only set if clients need a certificate. The peer port's CA identifies members,
         # too.
         ca=config.trusted_ca_file or config.peer_trusted_ca_file or None,
@@ -130,4 +130,5 @@ def client_tls(config: Config) -> Tls:
         key=config.client_key_file or config.key_file or None,
         # Certificates of --auto-tls are signed by nobody.
         verify=bool(config.cert_file) or not config.auto_tls,
+        is_strict=config.strict_certificates,
     )

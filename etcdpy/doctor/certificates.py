@@ -6,6 +6,7 @@ import datetime
 import ssl
 from typing import TYPE_CHECKING
 
+from etcdpy.client.routes import TunneledTls
 from etcdpy.doctor.causes import Cause, ConnectionFailed
 from etcdpy.doctor.observations import Certificate
 from etcdpy.tls import der, openssl
@@ -32,9 +33,10 @@ def unverified_context(tls: Tls | None) -> ssl.SSLContext:
 
 
 def verify(connection: ssl.SSLSocket, tls: Tls, host: str) -> None:
-    """Verify the server by etcd's rules, one at a time. Raises ConnectionFailed or BadTls."""
+    """Verify the server by a member's rules, one at a time. Raises ConnectionFailed or BadTls."""
     trusted = openssl.system_authorities() if tls.ca is None else read_authorities(tls.ca)
-    verifier = Verifier(Setup(is_server=False), trusted, None, lambda flaw: None)
+    is_strict = isinstance(tls, TunneledTls) and tls.is_strict
+    verifier = Verifier(Setup(is_server=False, is_strict=is_strict), trusted, None, lambda flaw: None)
     chain = _shown_chain(connection, trusted)
     try:
         verified = verifier.verify(openssl.received_chain(connection))

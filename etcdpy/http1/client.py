@@ -198,7 +198,7 @@ class HttpClient:
         host, _, port = address.rpartition(":")
         host = host.strip("[]")
         if scheme in ("https", "unixs"):
-            self._tls = self._tls or ssl.create_default_context()
+            self._tls = self._tls or _default_context()
             options = {"ssl": self._tls, "server_hostname": host or "localhost"}
         if scheme.startswith("unix"):
             _, protocol = await loop.create_unix_connection(
@@ -407,3 +407,11 @@ def _head(method: str, url: str, path: str, headers: Mapping[str, str], size: in
     text = "\r\n".join(lines)
     assert text.count("\n") == len(lines) - 1, "a header field with a line end"
     return f"{text}\r\n\r\n".encode("latin-1")
+
+
+def _default_context() -> ssl.SSLContext:
+    """Return a context with the system's CAs. It has no log for warnings, so it tolerates no flaws."""
+    from etcdpy.tls.contexts import ReloadingContext  # `cryptography` is slow to import
+    from etcdpy.tls.settings import Setup
+
+    return ReloadingContext(Setup(is_server=False, is_strict=True))

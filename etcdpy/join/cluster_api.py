@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from etcdpy.client import AsyncClient, Tls, rpcs
 from etcdpy.client.errors import AuthFailed, DeadlineExceeded, EtcdError, PermissionDenied, Unavailable
 from etcdpy.client.retry import is_token_refused
+from etcdpy.client.routes import TunneledTls
 from etcdpy.cluster import Member
 from etcdpy.cluster.urls import BadUrl, Url
 from etcdpy.config.value_types import ConfigError
@@ -16,12 +17,14 @@ from etcdpy.http1.listening import is_wildcard
 from etcdpy.join.decision import View
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.text_input import read_password_file
-from etcdpy.tls.files import read_authorities, read_key_pair
+from etcdpy.tls.files import read_authorities, read_key_pair, refuse_flaw
+from etcdpy.tls.setups import LoggingObserver
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from etcdpy.config.settings import Config
+    from etcdpy.logs.logger import Logger
 
 CONNECT_TIMEOUT_S = 2.0
 LIST_TIMEOUT_S = 3.0
@@ -49,15 +52,16 @@ class ClusterApi:
 
     Args:
         root_password: used if the settings contain no password.
+        log: gets the warnings about certificates.
     """
 
-    def __init__(self, config: Config, root_password: str = "") -> None:
+    def __init__(self, config: Config, root_password: str = "", log: Logger | None = None) -> None:
         self.join_urls = config.join
         password = _read_password(config) or (root_password if config.join_user in ("", ROOT) else "")
         if config.join_user and not password:
             raise ConfigError("--join-user needs --join-password-file or ETCD_JOIN_PASSWORD")
         self._user, self._password = config.join_user or ROOT, password
-        self._tls = _tls(config) if any(url.is_secure for url in config.join) else None
+        self._tls = _tls(config, log) if any(url.is_secure for url in config.join) else None
         self._anonymous = AsyncClient(config.join, tls=self._tls)
         self._logged_in: dict[str, AsyncClient] = {}
         self._connected: set[str] = set()
@@ -193,7 +197,7 @@ def _read_password(config: Config) -> str:
         raise ConfigError(f"--join-password-file: {error}") from error
 
 
-def _tls(config: Config) -> Tls:
+def _tls(config: Config, log: Logger | None) -> Tls:
     """Return the TLS settings of `--join`. The defaults are the files of the member's own client port."""
     pairs = (
         (config.join_cert, config.join_key),
@@ -202,11 +206,13 @@ def _tls(config: Config) -> Tls:
     )
     cert, key = next((pair for pair in pairs if pair[0]), (None, None))
     ca = config.join_cacert or config.trusted_ca_file or None
+    on_flaw = refuse_flaw if config.strict_certificates else lambda flaw: None
     try:
         if ca:
-            read_authorities(ca)
+            read_authorities(ca, on_flaw)
         if cert and key:
-            read_key_pair(cert, key)
+            read_key_pair(cert, key, on_flaw)
     except OSError as error:
         raise ConfigError(f"--join cannot use its TLS files: {error}") from error
-    return Tls(ca=ca, cert=cert, key=key)
+    observer = None if log is None else LoggingObserver(log, "TLS files of --join")
+    return TunneledTls(ca=ca, cert=cert, key=key, is_strict=config.strict_certificates, observer=observer)

@@ -43,7 +43,7 @@ async def find_place(config: Config, log: Logger, tls: PeerTls | None, root_pass
     port = WaitingPort(FoundingReport(Stage.EMPTY, *ids, config.client_urls, secrets.token_hex(16)), log, tls)
     local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
     async with AsyncExitStack() as stack:
-        api = ClusterApi(config, root_password)
+        api = ClusterApi(config, root_password, log)
         stack.push_async_callback(api.close)
         http = HttpClient(None if tls is None else tls.client_context, local_address)
         stack.push_async_callback(http.close)
@@ -58,7 +58,7 @@ async def promote(member: Member, log: Logger, root_password: str) -> None:
         ConfigError: a file with credentials cannot be read.
     """
     waiting = _Waiting(log, "waiting for the promotion to a voter")
-    api = ClusterApi(member.config, root_password)
+    api = ClusterApi(member.config, root_password, log)
     try:
         while member.is_learner:
             # The leader is preferred, because etcd before 3.7 forwards a promotion without the credentials.

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from etcdpy.cluster.bootstrap import BootstrapError, new_cluster
 from etcdpy.cluster.ids import format_id
-from etcdpy.cluster.urls import BadUrl, parse_initial_cluster
+from etcdpy.cluster.urls import BadUrl, parse_initial_cluster, split_host_port
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from etcdpy.cluster.urls import Url
     from etcdpy.config.settings import Config
     from etcdpy.logs.logger import Logger
+    from etcdpy.tls.tunnel import Tunnel
 
 REGISTRY = "/_etcd/registry"
 RETRY_S_MAX = 64.0
@@ -102,7 +103,7 @@ class Registry:
         self._config = config
         self._log = log
         self._prefix = f"{REGISTRY}/{config.discovery_token}"
-        self._channels = [_channel(config, endpoint) for endpoint in config.discovery_endpoints]
+        self._routes = [_open(config, endpoint, log) for endpoint in config.discovery_endpoints]
         self._metadata: list[tuple[str, str]] = []
 
     async def size(self) -> int:
@@ -138,8 +139,10 @@ class Registry:
 
     async def close(self) -> None:
         """Close the connections."""
-        for channel in self._channels:
+        for channel, tunnel in self._routes:
             await channel.close()
+            if tunnel is not None:
+                tunnel.close()
 
     async def _range(self, request: pb.RangeRequest) -> list[Any]:
         answer = await self._call_until_available("/etcdserverpb.KV/Range", request, pb.RangeResponse)
@@ -170,7 +173,7 @@ class Registry:
 
         temporary = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
         failure = "no endpoints"
-        for channel in self._channels:
+        for channel, tunnel in self._routes:
             call = channel.unary_unary(
                 path,
                 request_serializer=type(request).SerializeToString,
@@ -183,13 +186,14 @@ class Registry:
             except grpc.aio.AioRpcError as error:
                 if error.code() not in temporary:
                     raise DiscoveryError(f"discovery service returned an error: {error.details()}") from error
-                failure = str(error.details())
+                failure = (tunnel.failure if tunnel else "") or str(error.details())
             else:
                 return answer
         raise _Unavailable(failure)
 
 
-def _channel(config: Config, endpoint: str) -> Any:
+def _open(config: Config, endpoint: str, log: Logger) -> tuple[Any, Tunnel | None]:
+    """Return a channel and, for TLS, its tunnel. grpcio's own TLS accepts servers that etcd refuses."""
     import grpc
 
     # The limits of Go's gRPC library: a timeout of 0 means 20 s, and pings are at least 10 s apart, because
@@ -210,9 +214,29 @@ def _channel(config: Config, endpoint: str) -> Any:
     address = address.rpartition("@")[2]  # grpcio would show credentials in its errors
     is_secure = scheme == "https" if separator else not config.discovery_insecure_transport
     if not is_secure:
-        return grpc.aio.insecure_channel(address, options)
-    from etcdpy.tls.files import read_as_pem
+        return grpc.aio.insecure_channel(address, options), None
+    tunnel = _open_tunnel(config, address, log)
+    return grpc.aio.insecure_channel(tunnel.target, [*options, ("grpc.default_authority", address)]), tunnel
 
-    files = (config.discovery_cacert, config.discovery_cert, config.discovery_key)
-    ca, cert, key = read_as_pem(*(one or None for one in files))
-    return grpc.aio.secure_channel(address, grpc.ssl_channel_credentials(ca, key, cert), options)
+
+def _open_tunnel(config: Config, address: str, log: Logger) -> Tunnel:
+    from etcdpy.tls.settings import Setup
+    from etcdpy.tls.setups import LoggingObserver
+    from etcdpy.tls.tunnel import Tunnel
+
+    try:
+        host, port = split_host_port(address if ":" in address.rpartition("]")[2] else f"{address}:443")
+        remote = (host, int(port))
+    except ValueError as error:
+        raise DiscoveryError(f"discovery: invalid endpoint {address}: {error}") from error
+    setup = Setup(
+        is_server=False,
+        cert=config.discovery_cert or None,
+        key=config.discovery_key or None,
+        ca=config.discovery_cacert or None,
+        is_strict=config.strict_certificates,
+        has_strict_files=config.strict_certificates,
+        protocols=["h2"],
+    )
+    observer = LoggingObserver(log, "TLS files of the discovery")
+    return Tunnel(setup, remote, host, config.discovery_dial_timeout_s or 20, observer, is_lazy=True)

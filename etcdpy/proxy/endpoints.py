@@ -16,6 +16,7 @@ from etcdpy.logs.logger import error_text
 from etcdpy.srv_records import DnsResolver, LookupFailed, find_client_endpoints
 from etcdpy.tls.contexts import ReloadingContext
 from etcdpy.tls.settings import Setup
+from etcdpy.tls.setups import LoggingObserver
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -83,7 +84,9 @@ async def _select_verified(found: list[Endpoint], domain: str, ca_file: str, log
     """Return the endpoints that have a valid certificate for the domain. The others are logged."""
     log.info("validating discovered SRV endpoints", srv_server=domain, endpoints=_urls(found))
     try:
-        context = ReloadingContext(Setup(is_server=False, ca=ca_file or None))
+        context = ReloadingContext(
+            Setup(is_server=False, ca=ca_file or None), LoggingObserver(log, "CA file")
+        )
     except OSError as error:
         verified, problems = [], [str(error)]
     else:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from etcdpy import process
+from etcdpy.client.routes import TunneledTls
 from etcdpy.client.settings import BadEndpoint, Settings, Tls
 from etcdpy.cluster.urls import BadUrl, Url
 from etcdpy.commandline.errors import CommandError
@@ -80,6 +82,7 @@ FLAGS: Final = (
     Flag("key-file", "", "key of the proxy's certificate"),
     Flag("trusted-ca-file", "", "CA certificates that verify the clients, which then need a certificate"),
     Flag("client-crl-file", "", "revocation list for the certificates of clients"),
+    Flag("strict-certificates", False, "refuse the certificates of clients and members that etcd refuses"),
     Flag("listen-cipher-suites", (), "TLS cipher suites for clients"),
     Flag("tls-min-version", "TLS1.2", "lowest TLS version for clients: TLS1.2 or TLS1.3"),
     Flag("tls-max-version", "", "highest TLS version for clients: TLS1.2 or TLS1.3"),
@@ -147,6 +150,7 @@ def read_port(options: Options) -> Config:
         key_file=key,
         trusted_ca_file=ca,
         client_crl_file=options.text("client-crl-file"),
+        strict_certificates=options.is_set("strict-certificates"),
         cipher_suites=options.texts("listen-cipher-suites"),
         tls_min_version=options.text("tls-min-version"),
         tls_max_version=options.text("tls-max-version"),
@@ -186,7 +190,11 @@ def read_settings(options: Options, port: Config, found: tuple[str, ...]) -> Pro
     ca, cert, key = (path_or_none(options.text(name)) for name in ("cacert", "cert", "key"))
     verify = not options.is_set("insecure-skip-tls-verify")
     tls = Tls(ca=ca, cert=cert, key=key, verify=verify) if ca or cert or key or not verify else None
-    context = ReloadingContext(Setup(is_server=False, cert=cert, key=key, ca=ca, verifies=verify))
+    is_strict = port.strict_certificates
+    if is_strict and (tls is not None or any(url.startswith(("https:", "unixs:")) for url in found)):
+        tls = TunneledTls(ca=ca, cert=cert, key=key, verify=verify)
+    setup = Setup(is_server=False, cert=cert, key=key, ca=ca, verifies=verify)
+    context = ReloadingContext(replace(setup, is_strict=is_strict, has_strict_files=is_strict))
     if cert is not None:
         name = common_name(read_certificates(cert)[0].data)
         if name:  # with --client-cert-auth, every client would have the permissions of this user

@@ -1,4 +1,4 @@
-"""Adds TLS to local connections, for certificates that etcd's client accepts and grpcio does not.
+"""Adds TLS to local connections, so that our verifier decides about a server in place of grpcio.
 
 grpcio connects without TLS to a unix socket, which only this process can use on Linux, and only this user
 elsewhere. A thread with its own event loop copies the bytes to and from the server.
@@ -24,6 +24,7 @@ from etcdpy.tls.alerts import explain
 from etcdpy.tls.contexts import ReloadingContext
 
 if TYPE_CHECKING:
+    from etcdpy.tls.contexts import Observer
     from etcdpy.tls.settings import Setup
 
     Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -39,15 +40,26 @@ _CREDENTIALS = struct.Struct("iII")
 class Tunnel:
     """A tunnel to one server, at a host and port or at the path of a unix socket.
 
-    The constructor connects once, and raises `OSError` with the reason if that fails.
+    The constructor connects once, and raises `OSError` with the reason if that fails. With `is_lazy`, it
+    only reads the files.
 
     Attributes:
         target: the local end, in the syntax of the gRPC library.
         failure: why the last connection has failed; empty if it has not.
     """
 
-    def __init__(self, setup: Setup, address: tuple[str, int] | str, name: str, timeout_s: float) -> None:
-        self._context = ReloadingContext(setup)
+    def __init__(
+        self,
+        setup: Setup,
+        address: tuple[str, int] | str,
+        name: str,
+        timeout_s: float,
+        observer: Observer | None = None,
+        *,
+        is_lazy: bool = False,
+    ) -> None:
+        self._context = ReloadingContext(setup, observer)
+        self._is_lazy = is_lazy
         self._address = address
         self._name = name
         self._timeout_s = timeout_s
@@ -69,7 +81,8 @@ class Tunnel:
     async def _run(self, ready: Future[None]) -> None:
         with contextlib.ExitStack() as stack:
             try:
-                await self._try_once()
+                if not self._is_lazy:
+                    await self._try_once()
                 server = await asyncio.start_unix_server(self._serve, self._choose_path(stack))
             except Exception as error:  # noqa: BLE001 (the constructor waits for a result)
                 ready.set_exception(OSError(_reason(error)))
