@@ -64,6 +64,7 @@ class Load:
             node.name: AsyncClient(settings=Settings(endpoints=(endpoint,), require_leader=False))
             for node, endpoint in zip(self._cluster.nodes, endpoints, strict=True)
         }
+        pinned = list(clients.values())
         clients |= {"any1": AsyncClient(endpoints), "any2": AsyncClient(endpoints[::-1])}
         async with contextlib.AsyncExitStack() as stack:
             for name, client in clients.items():
@@ -71,11 +72,13 @@ class Load:
                 loops = [self._call(name, client, kinds) for kinds in (("get",), WRITE_KINDS, WRITE_KINDS)]
                 self._callers += map(asyncio.create_task, [*loops, self._hold_leases(name, client)])
                 self._history.watches[name] = []
-                is_pinned = len(client.endpoints) == 1
                 watch = (
-                    self._watch_member(name, *client.endpoints) if is_pinned else self._watch(name, client)
+                    self._watch_member(name, *client.endpoints)
+                    if client in pinned
+                    else self._watch(name, client)
                 )
                 stack.push_async_callback(cancel, asyncio.create_task(watch))
+            self._callers.append(asyncio.create_task(self._move_leases(pinned)))
             stack.push_async_callback(cancel, *self._callers)
             yield
 
@@ -125,29 +128,42 @@ class Load:
     async def _hold_leases(self, name: str, client: AsyncClient) -> None:
         """Grant a lease, attach a key, renew the lease for a while, and let it expire."""
         while await self._pause():
-            with contextlib.suppress(EtcdError):
-                sent_at = time.monotonic()
-                grant = await self._with_timeout(client).call(
-                    rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=TTL_S)
-                )
-                self._history.promises.append(Promise(grant.ID, sent_at, grant.TTL, grant.header.raft_term))
-                key = f"{LEASE_PREFIX}{grant.ID}"
-                await self._execute(client, Operation(name, "put with lease", key, ((key, name),)), grant.ID)
-                await self._renew(client, grant.ID, sent_at + self._rng.choice((0.5, 3, 10, 30)))
+            if lease := await self._grant(self._with_timeout(client)):
+                until, key = time.monotonic() + self._rng.choice((0.5, 3, 10, 30)), f"{LEASE_PREFIX}{lease}"
+                await self._execute(client, Operation(name, "put with lease", key, ((key, name),)), lease)
+                while await self._pause() and time.monotonic() < until:
+                    if not await self._renew(self._with_timeout(client), lease):
+                        break
 
-    async def _renew(self, client: AsyncClient, lease: int, until: float) -> None:
-        request = pb.LeaseKeepAliveRequest(ID=lease)
-        while await self._pause() and (sent_at := time.monotonic()) < until:
-            # After a failover, a renewal can reach a member that has not learnt of the grant.
-            is_moved = len(client.endpoints) > 1 and self._rng.random() < 0.5
-            caller = client.at(self._rng.choice(client.endpoints)).within(0.3) if is_moved else client
-            with contextlib.suppress(EtcdError):
-                response = await self._with_timeout(caller).call(RENEW, request)
-                term = response.header.raft_term
-                if response.TTL <= 0:
-                    self._history.lease_ends.append(LeaseEnd(lease, time.monotonic(), term))
-                    return
-                self._history.promises.append(Promise(lease, sent_at, response.TTL, term))
+    async def _move_leases(self, clients: list[AsyncClient]) -> None:
+        """Renew a new lease at all members, as after a failover. Some may not have learnt of the grant."""
+        clients = [one.within(min(TIMEOUTS_S)) for one in clients]
+        while await self._pause():
+            if lease := await self._grant(self._rng.choice(clients)):
+                await asyncio.gather(*(self._renew(one, lease) for one in clients))
+
+    async def _grant(self, client: AsyncClient) -> int:
+        """Return the id of a new lease, or 0 after an error."""
+        sent_at = time.monotonic()
+        try:
+            response = await client.call(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=TTL_S))
+        except EtcdError:
+            return 0
+        self._history.promises.append(Promise(response.ID, sent_at, response.TTL, response.header.raft_term))
+        return response.ID
+
+    async def _renew(self, client: AsyncClient, lease: int) -> bool:
+        """Renew a lease once. Return False if the response says that it is gone."""
+        sent_at = time.monotonic()
+        try:
+            response = await client.call(RENEW, pb.LeaseKeepAliveRequest(ID=lease))
+        except EtcdError:
+            return True
+        if response.TTL > 0:
+            self._history.promises.append(Promise(lease, sent_at, response.TTL, response.header.raft_term))
+        else:
+            self._history.lease_ends.append(LeaseEnd(lease, time.monotonic(), response.header.raft_term))
+        return response.TTL > 0
 
     # Watches.
 

@@ -49,7 +49,8 @@ async def record(cluster: FaultyCluster, history: History, options: argparse.Nam
             recovery_s = await run_round(cluster, history, scenario, rng)
             started_at, description = history.faults[-1]
             _print(f"{started_at:.1f} {description}; recovered in {recovery_s:.1f} s")
-            if (overtime_s := time.monotonic() - deadline) >= 0:
+            overtime_s = time.monotonic() - deadline
+            if overtime_s >= 0 and len(history.faults) >= len(options.scenarios):
                 history.etcd_terms = list(terms_led_by_etcd(cluster))
                 if overtime_s > OVERTIME_S_MAX or all(checkers.coverage(history).values()):
                     break
@@ -135,7 +136,7 @@ def parse_options(arguments: Sequence[str]) -> argparse.Namespace:
     )
     add = parser.add_argument
     add("--seed", type=int, default=1, help="seed of the faults and the load (1)")
-    add("--seconds", type=float, default=60, help="duration of the faults (60)")
+    add("--seconds", type=float, default=60, help="least duration; each scenario runs at least once (60)")
     add("--members", type=int, choices=(3, 5), default=3, help="number of members (3)")
     add("--etcd", type=_split, default=[], help="releases of etcd, one member each: " + ",".join(GO_RELEASES))
     add("--program", default="etcdpy", help="path of the etcdpy program (that of this environment)")

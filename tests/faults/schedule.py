@@ -172,6 +172,7 @@ def rounds(seed: int, scenarios: list[str]) -> Iterator[tuple[str, random.Random
 
 async def run_round(cluster: FaultyCluster, history: History, scenario: str, rng: random.Random) -> float:
     """Move the leadership to a random member and apply a scenario. Return the seconds until recovery."""
+    rng.choice(cluster.nodes).client_relay.refuse()  # so that watches resume with any choice of scenarios
     leader, wanted = await cluster.recover(), rng.choice(cluster.nodes)
     if wanted is not leader:
         await _move_leader(leader, wanted, 3)
