@@ -34,7 +34,7 @@ class Action(Enum):
     HALF_OPEN = "nothing passes any more, and at least one end does not notice"
     DELAY = "the chunk arrives late"
     HOLD = "the chunk arrives when the rule ends"
-    REJECT = "the connection is reset, and the chunk is lost"
+    REJECT = "open connections are reset at once, and new ones at their first chunk"
 
 
 @dataclass(eq=False)
@@ -101,6 +101,9 @@ class Relay:
     def applying(self, rule: Rule) -> Iterator[None]:
         """Apply a rule until the block ends."""
         self._rules.append(rule)
+        for connection in self._connections:
+            if rule.action is Action.REJECT and rule.sender in (0, connection.sender):
+                connection.reset()
         try:
             yield
         finally:

@@ -1,0 +1,72 @@
+"""The relay's faults look to both ends like those of a network."""
+
+import asyncio
+import contextlib
+import random
+from collections import Counter
+
+import pytest
+
+from etcdpy.testing.ports import free_ports
+from tests.faults.relay import HOST, Action, Relay, Rule
+from tests.support.waiting import wait_until
+
+REQUEST = b"POST /raft HTTP/1.1\r\nX-Server-From: ab\r\n\r\n"
+
+
+@contextlib.asynccontextmanager
+async def relayed_echo():
+    """Yield a relay in front of an echo server, and the bytes of each connection that has ended there."""
+    received = []
+
+    async def echo(reader, writer):
+        seen = b""
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError):
+            while data := await reader.read(1000):
+                seen += data
+                writer.write(data)
+        received.append(seen)
+
+    port, target_port = free_ports(2)
+    relay = Relay(port, target_port, "peer", random.Random(1), Counter())
+    async with await asyncio.start_server(echo, HOST, target_port):
+        await relay.listen()
+        try:
+            yield relay, received
+        finally:
+            await relay.close()
+
+
+async def exchange(relay):
+    reader, writer = await asyncio.open_connection(HOST, relay.port)
+    with contextlib.closing(writer):
+        writer.write(REQUEST)
+        return await reader.readexactly(len(REQUEST))
+
+
+def test_resets_deliver_nothing_a_part_or_all_of_a_request():
+    async def run():
+        async with relayed_echo() as (relay, received):
+            with relay.applying(Rule(Action.RESET)):
+                errors = await asyncio.gather(*(exchange(relay) for _ in range(30)), return_exceptions=True)
+                await wait_until(lambda: len(received) == 30)
+        assert all(isinstance(error, ConnectionResetError) for error in errors)
+        assert all(map(REQUEST.startswith, received))
+        assert {b"", REQUEST} < set(received)
+
+    asyncio.run(run())
+
+
+def test_rule_hits_only_its_sender_and_a_closed_port_refuses():
+    async def run():
+        async with relayed_echo() as (relay, received):
+            with relay.applying(Rule(Action.REJECT, sender=0xCD)):
+                assert await exchange(relay) == REQUEST
+            with relay.applying(Rule(Action.REJECT, sender=0xAB)), pytest.raises(ConnectionResetError):
+                await exchange(relay)
+            await wait_until(lambda: sorted(received) == [b"", REQUEST])
+            relay.refuse()
+            with pytest.raises(ConnectionRefusedError):
+                await exchange(relay)
+
+    asyncio.run(run())
