@@ -63,9 +63,10 @@ class Round:
 
     def break_forwarded_requests(self) -> None:
         """A follower that the leader cannot dial has no stream, so it sends each message as a request."""
+        self._seconds = 5.0
         for node in self._minority:
             self._refuse(node)
-        self._disturb([self._leader.peer_relay], (Action.RESET, Action.RESET_LATE), 0.1, 0.0)
+        self._disturb([self._leader.peer_relay], (Action.RESET, Action.RESET_LATE), 0.15, 0.0)
 
     def refuse_clients(self) -> None:
         self._details.append(f"{self._victim.name} refuses clients")
