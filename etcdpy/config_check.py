@@ -23,7 +23,7 @@ from etcdpy.server.startup import bootstrap
 from etcdpy.tls.certificates import BadCertificate
 from etcdpy.tls.chains import Usage, find_path
 from etcdpy.tls.contexts import ReloadingContext
-from etcdpy.tls.files import read_authorities, read_certificates, read_key_pair
+from etcdpy.tls.files import read_authorities, read_certificates, read_key_pair, refuse_flaw
 from etcdpy.tls.identity import has_name
 from etcdpy.tls.member_files import find_file_problems
 from etcdpy.tls.private_file import has_files_in_memory
@@ -180,10 +180,11 @@ def _check_tls(config: Config, found: Findings) -> None:
     errors, warnings = find_file_problems(config, now)
     found.errors += errors
     found.warnings += warnings
+    on_flaw = refuse_flaw if config.strict_certificates else found.warnings.append
     if config.discovery_cacert:
-        read_authorities(config.discovery_cacert, found.warnings.append)
+        read_authorities(config.discovery_cacert, on_flaw)
     if config.discovery_cert:
-        read_key_pair(config.discovery_cert, config.discovery_key, found.warnings.append)
+        read_key_pair(config.discovery_cert, config.discovery_key, on_flaw)
     if errors:
         return
     # OpenSSL may refuse a key or a cipher suite. Without a certificate, a setup would write one,
