@@ -45,6 +45,7 @@ from etcdpy.peer.initial_cluster import find_cluster
 from etcdpy.peer.local_member import LocalMemberAdapter
 from etcdpy.peer.port import PeerPort, local_address_of
 from etcdpy.rpc.port.member_port import StatusSources, member_listeners
+from etcdpy.server import force_flag
 from etcdpy.server.background.corruption_check import DataInconsistent, check_before_start
 from etcdpy.server.background.defragmentation import defragment, is_worthwhile
 from etcdpy.server.descriptors import RESERVED_DESCRIPTORS, descriptors_max
@@ -409,6 +410,8 @@ async def start(
         local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
         fields = config_report.settings(config, is_initialized=has_data, local_address=local_address)
         log.info("starting an etcd server", **fields)
+        if has_data and config.force_new_cluster:
+            await _check_force(config, log, tls)
         if config.join:
             server = await _join(config, log, tls, root_password)
         else:
@@ -428,6 +431,22 @@ async def start(
     return server
 
 
+async def _check_force(config: Config, log: Logger, tls: PeerTls | None) -> None:
+    """Raise BootstrapError if `--force-new-cluster` is left over and would remove a running voter."""
+    from etcdpy.join.force_check import check_force
+
+    where, files = bootstrap.layout(config), wal.RealFiles(unsafe_no_fsync=config.unsafe_no_fsync)
+    if force_flag.is_repeated(config, files, where.wal_dir):
+        with explained(where.backend):
+            stored = bootstrap.read_cluster(config, log, files, _databases_before_start(config, log))
+        await check_force(config, log, tls, stored)
+
+
+def _databases_before_start(config: Config, log: Logger) -> DatabaseFiles:
+    loop = MemberLoop(asyncio.get_running_loop())
+    return DatabaseFiles(config, bootstrap.layout(config).backend, loop.call_from_thread, log)
+
+
 async def _join(config: Config, log: Logger, tls: PeerTls | None, root_password: str) -> Server:
     """Create the server of a member with `--join`. Without data, wait until it has a place in a cluster."""
     from etcdpy.join.founding import is_founder
@@ -440,11 +459,9 @@ async def _join(config: Config, log: Logger, tls: PeerTls | None, root_password:
         from etcdpy.join.joiner import find_place
 
         # A member whose log is only in another place must fail before it has removed itself.
-        where, loop = bootstrap.layout(config), MemberLoop(asyncio.get_running_loop())
+        where = bootstrap.layout(config)
         with explained(where.backend):
-            bootstrap.check_no_database(
-                where, DatabaseFiles(config, where.backend, loop.call_from_thread, log)
-            )
+            bootstrap.check_no_database(where, _databases_before_start(config, log))
         place = await find_place(config, log, tls, root_password)
         settings = config if isinstance(place, Found) else replace(config, initial_cluster_state="existing")
         server = Server(settings, log, place.cluster, tls)

@@ -89,13 +89,14 @@ spec:
         imagePullPolicy: IfNotPresent
         # Only the first three pods add and replace themselves, because scaling down removes no member. One that was
         # announced with `etcdctl member add` has to join with the URLs of all members. The file `force-new-cluster`
-        # is for docs/operate/recover.md.
+        # is for docs/operate/recover.md; with `force-new-cluster.once` the member knows that the flag will not stay.
         command:
         - sh
         - -euc
         - |
           case $ETCD_NAME in etcd-[012]) ;; *) unset ETCD_JOIN ETCD_JOIN_PASSWORD; esac
           if rm "$ETCD_DATA_DIR/force-new-cluster" 2>/dev/null; then
+            touch "$ETCD_DATA_DIR/force-new-cluster.once" || true
             sync "$ETCD_DATA_DIR"
             export ETCD_FORCE_NEW_CLUSTER=true
           fi

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 # The flags that the rules use. The others are dropped at once, because they may contain secrets.
 FLAGS: Final = (
     *("election-timeout", "auto-compaction-retention", "listen-client-urls", "listen-peer-urls"),
-    *("client-cert-auth", "peer-client-cert-auth"),
+    *("client-cert-auth", "peer-client-cert-auth", "force-new-cluster"),
 )
 _LOG_SYNCS: Final = "etcd_disk_wal_fsync_duration_seconds"
 _COMMITS: Final = "etcd_disk_backend_commit_duration_seconds"
@@ -26,7 +26,8 @@ _ROUND_TRIPS: Final = "etcd_network_peer_round_trip_time_seconds"
 _UNARCHIVED_AGE: Final = "etcdpy_backup_unarchived_age_seconds"
 _SERIES: Final = re.compile(
     rf"^((?:{_LOG_SYNCS}|{_COMMITS}|{_ROUND_TRIPS}|etcd_server_|etcd_debugging_mvcc_|etcd_network_active_peers"
-    r"|process_start_time_seconds|etcdpy_flags_info|etcdpy_backup_)\w*+)(?:\{(.*)\})? (\S+)$",
+    r"|process_start_time_seconds|etcdpy_flags_info|etcdpy_history_mismatch|etcdpy_backup_)\w*+)"
+    r"(?:\{(.*)\})? (\S+)$",
     re.MULTILINE,
 )
 _LABEL: Final = re.compile(r'\b(\w+)="([^"]*)"')
@@ -77,6 +78,9 @@ def parse_metrics(text: str) -> Metrics:
         round_trips={int(peer, 16): durations(_ROUND_TRIPS, peer) for peer in peers},
         connected_peers=frozenset(
             int(one.get("Remote", ""), 16) for one, count in series["etcd_network_active_peers"] if count > 0
+        ),
+        foreign_peers=frozenset(
+            int(one.get("Remote", ""), 16) for one, _ in series["etcdpy_history_mismatch"]
         ),
         flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},
         backup=backup if series[_UNARCHIVED_AGE] else None,

@@ -58,6 +58,7 @@ class Metrics:
 
     Attributes:
         connected_peers: the members to which this one has a connection on the peer port.
+        foreign_peers: the members that it refuses because they have another history id.
         flags: values by the flag's name. etcdpy reports all that the rules use. Of etcd, only the command
             line is known.
     """
@@ -75,6 +76,7 @@ class Metrics:
     commits: Durations = Durations()
     round_trips: Mapping[int, Durations] = field(default_factory=dict)
     connected_peers: frozenset[int] = frozenset()
+    foreign_peers: frozenset[int] = frozenset()
     flags: Mapping[str, str] = field(default_factory=dict)
     backup: Backup | None = None
 

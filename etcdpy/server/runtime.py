@@ -78,6 +78,7 @@ class Runtime:
         self._platform = platform
         parts = bootstrap(config, log, cluster, platform)
         self.storage = parts.storage
+        self._force_flag = parts.force_flag
         self.member = member_type(
             config,
             parts.identity,
@@ -103,7 +104,7 @@ class Runtime:
         corruption = CorruptionMonitor(member, calls, self.hashing)
         space = Space(member, self.storage, calls, platform)
         member.background = BackgroundTasks(
-            member, self.storage, disk, platform.loop, calls, corruption, space
+            member, self.storage, disk, platform.loop, calls, corruption, space, self._force_flag
         )
         self.api = MemberApi(
             member,

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from etcdpy.doctor.metrics import parse_metrics
 from etcdpy.testing.ports import free_ports
 from tests.support.client import Client
 from tests.support.quorum import MixedCluster
@@ -51,6 +52,9 @@ def check_refused(cluster, member):
     assert ready.status == 503
     assert "another history" in ready.text
     assert "history ID mismatch" in member.log_tail()
+    own_id = parse_metrics(fetch(metrics, "/metrics").text).member_id
+    other = next(one for one in cluster.running() if one is not member)
+    eventually(lambda: parse_metrics(fetch(other.endpoint, "/metrics").text).foreign_peers == {own_id})
     assert member.is_running
     cluster.kill(member)
 

@@ -222,7 +222,9 @@ def test_cluster_is_recovered_from_one_pod(pods: list[Pod], client: Client) -> N
     survivor.start()
     for pod in pods[:3]:
         pod.wait_ready()
-    assert not mark.exists()
+    assert not list(mark.parent.glob("force-new-cluster*"))
+    assert 'force_new_cluster="false"' in fetch(f"{survivor.address}:2381", "/metrics").text
+    assert "is still set" not in (survivor.data.parent / f"{survivor.name}.log").read_text()
     assert len(client.member_list()) == 3
     assert client.get("greeting").value == b"hello"
 

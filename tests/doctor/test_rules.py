@@ -102,9 +102,31 @@ def trips(*seconds, **flags):
     return {"metrics": {"round_trips": {1: durations(*seconds), 2: durations(0.001, 0.001)}, "flags": flags}}
 
 
+def test_a_member_of_another_history_gets_that_remedy_instead_of_a_restart():
+    refusing = [member(number, metrics={"foreign_peers": frozenset({3})}) for number in (1, 2)]
+    (finding,) = report(*refusing, silent(3, Cause.NO_RESPONSE)).findings
+    assert (finding.code, finding.level, finding.member_ids) == ("different-histories", Level.WARNING, (3,))
+    metrics = {"foreign_peers": frozenset({1, 2}), "has_leader": False}
+    cut_off = member(3, status={"leader": 0}, metrics=metrics, contact={"read_s": math.inf})
+    assert report(*refusing, cut_off).findings == (finding,)
+
+
+def test_two_histories_that_both_serve_are_a_failure():
+    refusing = member(1, metrics={"foreign_peers": frozenset({3})})
+    assert report(refusing, member(2), member(3)).level is Level.FAILING
+
+
+def test_the_remedy_without_a_quorum_says_to_remove_the_force_flag():
+    survivor = member(1, contact={"read_s": math.inf}, metrics={"connected_peers": frozenset()})
+    finding = report(survivor, silent(2, Cause.CLOSED_PORT), silent(3, Cause.CLOSED_PORT)).findings[0]
+    assert "once with --force-new-cluster, then remove the flag" in finding.remedy
+
+
 NO_READ = {"read_s": math.inf}
 THIRD_MEMBER = [
     ("", {}),
+    ("force-flag", {"metrics": {"flags": {"force-new-cluster": "true"}}}),
+    ("", {"metrics": {"flags": {"force-new-cluster": "false"}}}),
     ("cut-off-member", {"status": {"leader": 0}, "contact": NO_READ}),
     ("lagging-member", {"status": {"raftAppliedIndex": 8990}, "contact": NO_READ}),
     ("lagging-member", {"contact": {"applied_before": 2000, "read_s": 3}}),

@@ -8,7 +8,7 @@ from etcdpy.proto.raft_pb2 import Entry as WireEntry
 from etcdpy.proto.raft_pb2 import HardState as WireHardState
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfChange, ConfChangeType, EntryType
-from etcdpy.server.startup.force_new_cluster import new_cluster_entries
+from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
 from tests.support.memory_buckets import MemoryBuckets
 
 TERM = 4
@@ -59,3 +59,13 @@ def test_members_added_by_entries_that_are_not_applied_are_removed() -> None:
     removed = [raft_codec.decode_conf_change(entry.data) for entry in entries]
     assert [(change.type, change.node_id) for change in removed] == [(ConfChangeType.REMOVE_NODE, 9)]
     assert after.commit == 8
+
+
+def test_a_member_may_be_a_voter_unless_its_removal_is_known_to_be_committed() -> None:
+    log = [
+        changing(6, ConfChange(ConfChangeType.REMOVE_NODE, 2)),
+        changing(7, ConfChange(ConfChangeType.REMOVE_NODE, 3)),
+        changing(8, add(9)),
+        changing(9, add(9)),
+    ]
+    assert [one.id for one in other_voters(1, membership_of(1, 2, 3), 5, 6, log)] == [3, 9]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.doctor.report import Finding, Level, MemberRow, Report, Unchecked
-from etcdpy.doctor.rules import availability, backup, data, security, timing
+from etcdpy.doctor.rules import availability, backup, data, identity, security, timing
 from etcdpy.doctor.rules.quorum import Quorum, find_quorum
 
 if TYPE_CHECKING:
@@ -15,11 +15,13 @@ __all__ = ["judge"]
 
 RULES: Final = (
     availability.check_endpoints,
+    identity.check_histories,
     availability.check_quorum,
     data.check_alarms,
     data.check_hashes,
     availability.check_members,
     availability.check_learners,
+    identity.check_force_flag,
     backup.check_backup,
     availability.check_versions,
     data.check_sizes,
@@ -38,6 +40,7 @@ _FAILING_TITLES: Final = {
     "no-quorum": "The cluster has no quorum",
     "no-leader": "The cluster has no leader",
     "different-clusters": "The endpoints belong to different clusters",
+    "different-histories": "The members have the data of different clusters",
     "alarm-nospace": "The cluster has an alarm",
     "alarm-corrupt": "The cluster has an alarm",
     "different-data": "The members have different data",

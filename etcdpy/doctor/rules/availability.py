@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.doctor.report import Finding, Level, Unchecked
 from etcdpy.doctor.rules.backup import is_backup_learner
+from etcdpy.doctor.rules.identity import refused_members
 from etcdpy.doctor.rules.quorum import State, entries_behind, find_quorum, state_of
 
 if TYPE_CHECKING:
@@ -77,16 +78,19 @@ def _without_quorum(spare: int | None) -> Finding:
             f"The cluster cannot write until {-spare} more {'member runs' if spare == -1 else 'members run'}."
         )
     remedy = (
-        "Start the missing members with their data. If a majority is lost for good, restart one member with "
-        "--force-new-cluster, or restore a snapshot."
+        "Start the missing members with their data. If a majority is lost for good, restore a snapshot, or "
+        "start one member once with --force-new-cluster, then remove the flag and restart it."
     )
     return Finding(Level.FAILING, "no-quorum", text, remedy)
 
 
 def check_members(seen: Observations) -> Iterator[Finding | Unchecked]:
     """Report each member that does not do its part, or cannot be examined."""
+    refused = refused_members(seen)
     for member in seen.members:
         state, contact = state_of(member, seen), member.contact
+        if member.id in refused:
+            continue  # `identity.check_histories` has the cause and the remedy
         if contact is None:
             if not member.is_learner:
                 yield _warning(

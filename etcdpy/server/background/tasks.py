@@ -19,6 +19,7 @@ from etcdpy.server.background.watch_delivery import WatchDelivery
 if TYPE_CHECKING:
     from etcdpy.server.background.corruption_check import CorruptionMonitor
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
+    from etcdpy.server.force_flag import ForceFlag
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Timer
     from etcdpy.server.proposals import Result
@@ -53,6 +54,7 @@ class BackgroundTasks:
         peers: PeerVersions,
         corruption: CorruptionMonitor,
         space: Space,
+        force_flag: ForceFlag,
     ) -> None:
         self._member = member
         self.call_later = timer.call_later
@@ -61,6 +63,7 @@ class BackgroundTasks:
         self.watch_delivery = WatchDelivery(member, timer)
         self.corruption = corruption
         self.space = space
+        self.force_flag = force_flag
         self.catch_up = CatchUp(member, storage)
         self.observer: LogObserver | None = None
         self._leases = LeaseExpiry(member)
@@ -72,6 +75,7 @@ class BackgroundTasks:
         member = self._member
         self.publishing.maybe_publish()
         member.history.tick(now)
+        self.force_flag.tick(now, len(member.state.membership))
         self._versions.tick(now)
         self.corruption.tick(now)
         self._leases.tick(now)

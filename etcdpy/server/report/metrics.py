@@ -20,7 +20,6 @@ from etcdpy.server.report.metric_names import family, single, times
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.config.settings import Config
     from etcdpy.metrics import Family
     from etcdpy.server.disk.log_writer import RaftStorage
     from etcdpy.server.member import Member
@@ -61,7 +60,7 @@ def _identity(member: Member) -> Iterator[Family]:
     yield _labelled("etcd_server_version", server_version=ETCD_VERSION)
     yield _labelled("etcd_server_go_version", server_go_version=python)
     yield _labelled("etcd_server_id", server_id=f"{member.member_id:x}")
-    yield _flags(member.config)
+    yield _flags(member)
     yield _known_peers(member)
     yield from _history(member)
     features = family("etcd_server_feature_enabled")
@@ -78,13 +77,15 @@ def _identity(member: Member) -> Iterator[Family]:
     yield single("etcd_debugging_auth_revision", member.state.auth.revision)
 
 
-def _flags(config: Config) -> Family:
+def _flags(member: Member) -> Family:
     """Return the flags that matter to `doctor`, wherever they were set. A CA file requires certificates."""
+    config = member.config
     return _labelled(
         "etcdpy_flags_info",
         election_timeout=str(config.election_timeout_ms),
         auto_compaction_retention=config.auto_compaction_retention,
         backup_interval=duration_text(config.backup_interval_s),
+        force_new_cluster=_go_bool(member.background.force_flag.is_left_set),
         listen_client_urls=",".join(config.listen_client_urls),
         listen_peer_urls=",".join(config.listen_peer_urls),
         client_cert_auth=_go_bool(config.client_cert_auth or bool(config.trusted_ca_file)),

@@ -36,10 +36,12 @@ from etcdpy.server.apply.applier import Applier
 from etcdpy.server.apply.permissions import PermissionChecks
 from etcdpy.server.apply.quota import Quota
 from etcdpy.server.disk.log_writer import RaftStorage
+from etcdpy.server.force_flag import FORCED_NAME, ForceFlag
 from etcdpy.server.history import HISTORY_NAME, History, is_request
 from etcdpy.server.member import Identity
+from etcdpy.server.platform import DEFAULT_LIMITS
 from etcdpy.server.snapshots import STORAGE_VERSION
-from etcdpy.server.startup.force_new_cluster import new_cluster_entries
+from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
 from etcdpy.server.state import State
 
 if TYPE_CHECKING:
@@ -47,6 +49,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from etcdpy.backend import Backend
+    from etcdpy.cluster.member import Member as ClusterMember
     from etcdpy.config.settings import Config
     from etcdpy.logs.logger import Logger
     from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
@@ -99,7 +102,17 @@ class MemberParts:
     state: State
     storage: RaftStorage
     history: History
+    force_flag: ForceFlag
     is_new: bool
+
+
+@dataclass(frozen=True, slots=True)
+class StoredCluster:
+    """The cluster of a member that has not started, according to its database and log."""
+
+    identity: Identity
+    history_id: int
+    other_voters: list[ClusterMember]
 
 
 def layout(config: Config) -> Layout:
@@ -200,7 +213,6 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     if is_new:
         assert cluster is not None, f"no data in {where.wal_dir}, and no cluster to found or join"
         check_no_database(where, databases)
-        wal.remove_file(files, where.wal_dir / HISTORY_NAME)  # left if only the segments were deleted
         _create_wal(where, cluster, files, limits, is_founder=not config.is_joining)
     snapshot_files = wal.SnapshotFiles(where.snap_dir, files=files)
     snapshot_files.remove_temporary_files()
@@ -254,7 +266,31 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     )
     is_deriving = _is_before_first_request(snapshot, recovered, backend)
     history = History(files, where.wal_dir, log, snapshot_index, is_deriving=is_deriving)
-    return MemberParts(identity, node, state, storage, history, is_new)
+    force_flag = ForceFlag(config, files, where.wal_dir, log)
+    return MemberParts(identity, node, state, storage, history, force_flag, is_new)
+
+
+def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Databases) -> StoredCluster:
+    """Open a member's log and database, read its cluster, and close them. Raises as `bootstrap` does."""
+    where = layout(config)
+    snapshot_files = wal.SnapshotFiles(where.snap_dir, files=files)
+    snapshot, wal_log, recovered = open_newest(snapshot_files, _log_opener(config, files, DEFAULT_LIMITS))
+    wal_log.close()
+    snapshot_index = 0 if snapshot is None else snapshot.metadata.index
+    identity = _identity(recovered.metadata)
+    backend = _open_backend_at(databases, snapshot_index)
+    try:
+        voters = other_voters(
+            identity.member_id,
+            Membership(backend, learners_max=config.max_learners),
+            backend.consistent_index,
+            0 if recovered.hard_state is None else recovered.hard_state.commit,
+            recovered.entries,
+        )
+    finally:
+        backend.abandon()
+    history = History(files, where.wal_dir, log, snapshot_index, is_deriving=False)
+    return StoredCluster(identity, history.id, voters)
 
 
 def _log_opener(
@@ -414,6 +450,8 @@ def _create_wal(
     Log and entries are created in one step. A member that died between two steps would know its cluster, but
     not the other members, which DNS or a discovery service may have returned.
     """
+    for name in (HISTORY_NAME, FORCED_NAME):  # left if only the segments of an earlier log were deleted
+        wal.remove_file(files, where.wal_dir / name)
     metadata = Metadata(NodeID=cluster.local.id, ClusterID=cluster.id).SerializeToString()
     entries = first_entries(cluster) if is_founder else []
     state = raft_codec.encode_hard_state(HardState(BOOTSTRAP_TERM, 0, len(entries))) if entries else None

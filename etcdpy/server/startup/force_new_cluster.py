@@ -10,10 +10,12 @@ commit them, too.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from etcdpy.cluster.member import ChangeContext, encode_context
+from etcdpy.cluster.member import ChangeContext, MalformedMember, encode_context
 from etcdpy.cluster.member import Member as ClusterMember
+from etcdpy.cluster.membership import MembershipError
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfChange, ConfChangeType, Entry, EntryType, HardState
 
@@ -53,6 +55,23 @@ def new_cluster_entries(
         for number, change in enumerate(changes, start=1)
     ]
     return entries, HardState(hard_state.term, hard_state.vote, last_index + len(entries))
+
+
+def other_voters(
+    member_id: int, membership: Membership, applied: int, commit: int, log: Sequence[WireEntry]
+) -> list[ClusterMember]:
+    """Return the other members that may be voters after the log. This changes `membership`.
+
+    An addition counts even if it is not known to be committed; a removal does not.
+    """
+    for entry in log:
+        if entry.Index <= applied or EntryType(entry.Type) is not EntryType.CONF_CHANGE:
+            continue
+        change = raft_codec.decode_conf_change(entry.Data)
+        if entry.Index <= commit or change.type is not ConfChangeType.REMOVE_NODE:
+            with suppress(MembershipError, MalformedMember):  # all members refuse it
+                membership.apply(change)
+    return [one for one in membership.members if one.id != member_id and not one.is_learner]
 
 
 def _members_at(membership: Membership, applied: int, log: Sequence[WireEntry]) -> dict[int, bool]:

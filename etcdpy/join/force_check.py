@@ -1,0 +1,112 @@
+"""Refuses a start with a leftover `--force-new-cluster` while another voter still has the cluster's data.
+
+This runs before anything is changed. The member answers on its peer port meanwhile, because the others may
+have the flag too and wait in the same way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from etcdpy.cluster.bootstrap import BootstrapError
+from etcdpy.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
+from etcdpy.http1.client import HttpClient
+from etcdpy.join.waiting_port import WaitingPort
+from etcdpy.peer.headers import HISTORY_MISMATCH, identity_headers
+from etcdpy.peer.initial_cluster import fetch_members
+from etcdpy.peer.port import local_address_of
+from etcdpy.server.force_flag import FORCED_NAME
+from etcdpy.server.startup.bootstrap import layout
+
+if TYPE_CHECKING:
+    from etcdpy.cluster import Member
+    from etcdpy.config.settings import Config
+    from etcdpy.logs.logger import Logger
+    from etcdpy.peer.tls import PeerTls
+    from etcdpy.server.startup.bootstrap import StoredCluster
+
+WAIT_S = 30.0
+REQUEST_TIMEOUT_S = 2.0
+PAUSE_S = 0.1
+# The port stays open this long after a refusal, so that another member that waits sees this one too.
+LINGER_S = 1.0
+
+
+async def check_force(config: Config, log: Logger, tls: PeerTls | None, stored: StoredCluster) -> None:
+    """Wait until each other voter has answered without data, but no longer than `WAIT_S`.
+
+    Raises:
+        BootstrapError: one has answered with data.
+        OSError: an address of the member cannot be bound.
+    """
+    if not stored.other_voters:
+        return
+    log.warn(
+        "--force-new-cluster was also set at the previous start; waiting for the other voters",
+        timeout=f"{WAIT_S:g}s",
+    )
+    ids = stored.identity
+    port = WaitingPort(
+        FoundingReport(Stage.HISTORY, ids.cluster_id, ids.member_id, config.client_urls), log, tls
+    )
+    local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
+    client = HttpClient(None if tls is None else tls.client_context, local_address)
+    async with port.serving(config):
+        try:
+            voter = await _find_voter_with_data(client, stored)
+        finally:
+            await client.close()
+        if voter is None:
+            return
+        await asyncio.sleep(LINGER_S)
+    raise BootstrapError(
+        f"--force-new-cluster is still set from an earlier start, and member {voter.id:x} "
+        f"({','.join(voter.peer_urls)}) runs with the data of this cluster. Forcing again would remove it "
+        "and discard its newer writes. Remove the flag and start again. To force all the same, delete "
+        f"{layout(config).wal_dir / FORCED_NAME}"
+    )
+
+
+async def _find_voter_with_data(client: HttpClient, stored: StoredCluster) -> Member | None:
+    async def ask(voter: Member) -> Member | None:
+        while (has_data := await _has_data(client, stored, voter)) is None:  # noqa: ASYNC110
+            await asyncio.sleep(PAUSE_S)
+        return voter if has_data else None
+
+    tasks = [asyncio.create_task(ask(voter)) for voter in stored.other_voters]
+    try:
+        with suppress(TimeoutError):
+            for answer in asyncio.as_completed(tasks, timeout=WAIT_S):
+                if (voter := await answer) is not None:
+                    return voter
+        return None
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+
+
+async def _has_data(client: HttpClient, stored: StoredCluster, voter: Member) -> bool | None:
+    """Return whether a voter has data of our cluster and history; None if it does not say."""
+    cluster_id = stored.identity.cluster_id
+    headers = identity_headers(cluster_id, stored.history_id)
+    for url in voter.peer_urls:
+        try:
+            answer = await client.request(
+                "GET", url, FOUNDING_PATH, headers=headers, seconds=REQUEST_TIMEOUT_S
+            )
+        except OSError:
+            continue
+        if answer.status == 412 and answer.text == HISTORY_MISMATCH:
+            return False
+        report = FoundingReport.from_response(answer.status, answer.body)
+        if report.stage is not Stage.HISTORY:
+            return False
+        if report.cluster_id:
+            return report.cluster_id == cluster_id
+        # etcd and the first releases have no such report.
+        if (running := await fetch_members(client, [url], REQUEST_TIMEOUT_S)) is not None:
+            return running.cluster_id == cluster_id
+    return None
