@@ -46,21 +46,19 @@ class History:
 
     Args:
         snapshot_index: index of the raft snapshot from which the member starts.
-        is_deriving: whether the member has yet to apply the first normal entry with data.
 
     Attributes:
+        is_deriving: whether the member has yet to apply the first normal entry with data.
         id: `NO_HISTORY` while it is unknown.
         foreign: the history ids of the peers that are refused, by member id.
         on_learned: called when `id` has changed.
     """
 
-    def __init__(
-        self, files: wal.Files, wal_dir: Path, log: Logger, snapshot_index: int, *, is_deriving: bool
-    ) -> None:
+    def __init__(self, files: wal.Files, wal_dir: Path, log: Logger, snapshot_index: int) -> None:
         self._files = files
         self._path = wal_dir / HISTORY_NAME
         self._log = log
-        self.is_deriving = is_deriving
+        self.is_deriving = False
         self.foreign: dict[int, int] = {}
         self.on_learned: Callable[[], None] = lambda: None
         self._offered: dict[int, int] = {}  # by the index of a snapshot that is not installed yet
@@ -80,8 +78,19 @@ class History:
         for entry in committed:
             if is_request(entry):
                 self.is_deriving = False
-                self._learn(int.from_bytes(hashlib.sha256(entry.data).digest()[:8], "big") or 1)
+                self._learn(_digest(entry))
                 return
+
+    def verify(self, log: Iterable[Entry]) -> None:
+        """Discard the stored id unless it is that of a log which begins at its bootstrap or restore.
+
+        The file of an earlier cluster stays if a restored directory is copied over the old one.
+        """
+        first = next(filter(is_request, log), None)
+        if self.id and (first is None or _digest(first) != self.id):
+            self._log.warn("discarded a history id that does not match the log", path=str(self._path))
+            self.id = NO_HISTORY
+            wal.remove_file(self._files, self._path)
 
     def offer(self, snapshot_index: int, history_id: int) -> None:
         """Record the id of a snapshot's sender. It only counts once that snapshot is installed."""
@@ -173,6 +182,10 @@ def is_foreign(own_id: int, other_id: int) -> bool:
 def is_request(entry: Entry) -> bool:
     """Return whether an entry is a normal one with data."""
     return entry.type is EntryType.NORMAL and bool(entry.data)
+
+
+def _digest(entry: Entry) -> int:
+    return int.from_bytes(hashlib.sha256(entry.data).digest()[:8], "big") or 1
 
 
 def _encode(history_id: int, index: int) -> bytes:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -107,6 +108,10 @@ def test_a_restore_begins_a_new_history_that_a_late_member_shares(candidate, tmp
         move_data(cluster.members, "", ".old")
         for member in early:
             restore(cluster, member, tmp_path / "saved.db")
+            # As if the restored files had been copied over the old ones.
+            shutil.copy(
+                tmp_path / f"{member.name}.old/member/wal/history", tmp_path / member.name / "member/wal"
+            )
             cluster.launch(member)
         for member in early:
             cluster.wait_ready(member)

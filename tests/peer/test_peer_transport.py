@@ -58,7 +58,7 @@ class FakeMember:
         self.cluster_id = CLUSTER
         disk = SimDisk()
         disk.make_directory(Path("/wal"))
-        self.history = History(disk, Path("/wal"), Logger.silent(), 0, is_deriving=True)
+        self.history = History(disk, Path("/wal"), Logger.silent(), 0)
         self.received: asyncio.Queue[Message] = asyncio.Queue()
         self.unreachable: asyncio.Queue[int] = asyncio.Queue()
         self.snapshots: asyncio.Queue[tuple[int, bool]] = asyncio.Queue()

@@ -10,7 +10,7 @@ from etcdpy.logs.logger import Logger
 from etcdpy.raft.codec import encode_entry
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.history import HISTORY_NAME, NO_HISTORY, REPEAT_S, History
-from etcdpy.server.startup.bootstrap import _is_before_first_request
+from etcdpy.server.startup.bootstrap import Layout, _open_history
 from etcdpy.testing.simulation.disk import SimDisk
 
 WAL = Path("/wal")
@@ -27,7 +27,17 @@ def disk():
 
 
 def start(disk, snapshot_index=0):
-    return History(disk, WAL, Logger.silent(), snapshot_index, is_deriving=True)
+    history = History(disk, WAL, Logger.silent(), snapshot_index)
+    history.is_deriving = True
+    return history
+
+
+def recover(disk, snapshot, log, applied):
+    """Open the history as a start does. `snapshot` and `applied` are pairs of index and term."""
+    head = snapshot and SimpleNamespace(metadata=SimpleNamespace(index=snapshot[0], term=snapshot[1]))
+    recovered = SimpleNamespace(encoded=[encode_entry(entry) for entry in log])
+    backend = SimpleNamespace(consistent_index=applied[0], consistent_term=applied[1])
+    return _open_history(Layout(Path("/"), WAL), disk, Logger.silent(), head, recovered, backend)
 
 
 def after_crash(disk, snapshot_index=0):
@@ -103,11 +113,24 @@ def test_a_snapshot_without_an_id_ends_the_deriving_and_keeps_a_known_id(disk):
         pytest.param(None, [ADDED, ELECTED], (2, 3), False, id="applied entry replaces that of the log"),
     ],
 )
-def test_only_a_member_that_has_applied_no_request_derives(snapshot, log, applied, derives):
-    head = snapshot and SimpleNamespace(metadata=SimpleNamespace(index=snapshot[0], term=snapshot[1]))
-    recovered = SimpleNamespace(encoded=[encode_entry(entry) for entry in log])
-    backend = SimpleNamespace(consistent_index=applied[0], consistent_term=applied[1])
-    assert _is_before_first_request(head, recovered, backend) == derives
+def test_only_a_member_that_has_applied_no_request_derives(disk, snapshot, log, applied, derives):
+    assert recover(disk, snapshot, log, applied).is_deriving == derives
+
+
+@pytest.mark.parametrize(
+    ("snapshot", "log", "applied", "is_kept"),
+    [
+        pytest.param(None, [ADDED, ELECTED, FIRST, SECOND], (4, 2), True, id="restarted"),
+        pytest.param(None, [ADDED, ELECTED, FIRST], (0, 0), True, id="crashed before a flush"),
+        pytest.param((4, 2), [], (4, 2), True, id="the first request is compacted"),
+        pytest.param((1, 1), [], (1, 1), False, id="restored"),
+        pytest.param(None, [ADDED, ELECTED, Entry(2, 3, data=b"other")], (3, 2), False, id="bootstrapped"),
+    ],
+)
+def test_the_id_of_another_log_is_discarded(disk, snapshot, log, applied, is_kept):
+    start(disk).derive([FIRST])
+    assert bool(recover(disk, snapshot, log, applied).id) == is_kept
+    assert bool(after_crash(disk).id) == is_kept
 
 
 def test_a_member_is_refused_when_the_other_voters_are_no_quorum(disk):

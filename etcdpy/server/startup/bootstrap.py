@@ -45,7 +45,7 @@ from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_v
 from etcdpy.server.state import State
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
     from etcdpy.backend import Backend
@@ -264,8 +264,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     storage = RaftStorage(
         wal_log, snapshot_files, snapshots_max=config.max_snapshots, first_snapshot_index=snapshot_index
     )
-    is_deriving = _is_before_first_request(snapshot, recovered, backend)
-    history = History(files, where.wal_dir, log, snapshot_index, is_deriving=is_deriving)
+    history = _open_history(where, files, log, snapshot, recovered, backend)
     force_flag = ForceFlag(config, files, where.wal_dir, log)
     return MemberParts(identity, node, state, storage, history, force_flag, is_new)
 
@@ -280,6 +279,7 @@ def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Datab
     identity = _identity(recovered.metadata)
     backend = _open_backend_at(databases, snapshot_index)
     try:
+        history = _open_history(where, files, log, snapshot, recovered, backend)
         voters = other_voters(
             identity.member_id,
             Membership(backend, learners_max=config.max_learners),
@@ -289,7 +289,6 @@ def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Datab
         )
     finally:
         backend.abandon()
-    history = History(files, where.wal_dir, log, snapshot_index, is_deriving=False)
     return StoredCluster(identity, history.id, voters)
 
 
@@ -305,25 +304,32 @@ def _log_opener(
     )
 
 
-def _is_before_first_request(
-    snapshot: WireSnapshot | None, recovered: wal.Recovered, backend: Backend
-) -> bool:
-    """Return whether the log proves that no request has been applied since the bootstrap or the restore.
-
-    The bootstrap term has no leader, so a snapshot of that term is the one that a restore has written.
-    """
+def _open_history(
+    where: Layout,
+    files: wal.Files,
+    log: Logger,
+    snapshot: WireSnapshot | None,
+    recovered: wal.Recovered,
+    backend: Backend,
+) -> History:
+    """Read the history id. It is derived if the log proves that no request has been applied yet."""
     index, term = (0, 0) if snapshot is None else (snapshot.metadata.index, snapshot.metadata.term)
+    history = History(files, where.wal_dir, log, index)
+    # The bootstrap term has no leader, so a snapshot of that term is the one that a restore has written.
     if term > BOOTSTRAP_TERM:
-        return False
-    for encoded in recovered.encoded:
-        if index >= backend.consistent_index:
+        return history
+
+    def entries() -> Iterator[Entry]:
+        return (raft_codec.decode_entries([encoded])[0] for encoded in recovered.encoded)
+
+    history.verify(entries())
+    for entry in entries():
+        if entry.index > backend.consistent_index or is_request(entry):
             break
-        (entry,) = raft_codec.decode_entries([encoded])
-        if is_request(entry):
-            return False
         index, term = entry.index, entry.term
-    # Otherwise the database has entries that are missing from the log, or that replace those in it.
-    return (index, term) == (backend.consistent_index, backend.consistent_term)
+    # Otherwise the database has a request, or entries that the log lacks and that may be requests.
+    history.is_deriving = (index, term) == (backend.consistent_index, backend.consistent_term)
+    return history
 
 
 def check_no_database(where: Layout, databases: Databases) -> None:
