@@ -506,6 +506,24 @@ def test_a_leader_limits_the_uncommitted_bytes() -> None:
     member.node.propose([b"y"])
 
 
+def test_the_limit_of_uncommitted_bytes_is_exact() -> None:
+    member = leader_with(uncommitted_bytes_max=10)
+    member.node.propose([b"x"])
+    with pytest.raises(ProposalDropped):
+        member.node.propose([b"x" * 10])
+    member.node.propose([b"x" * 9])
+
+
+def test_a_member_takes_proposals_only_with_a_leader_and_without_a_transfer() -> None:
+    network = Network(THREE)
+    assert not network[2].takes_proposals
+    network.elect(1)
+    assert network[1].takes_proposals
+    assert network[2].takes_proposals
+    network[1].transfer_leader(2)
+    assert not network[1].takes_proposals
+
+
 def test_entries_of_earlier_leaders_do_not_count_as_uncommitted_bytes() -> None:
     member = leader_with(1, 1, term=1, uncommitted_bytes_max=10)
     member.node.propose([b"x" * 8])

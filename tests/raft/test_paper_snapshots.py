@@ -305,3 +305,17 @@ def test_an_empty_member_joins_by_a_snapshot() -> None:
     member.node.step(snapshot_message(11, 5))
     answers(member)
     assert (member.node.term, member.node.last_index, member.node.conf_state.voters) == (9, 11, [1, 2, 3])
+
+
+def test_lost_messages_do_not_start_a_second_snapshot() -> None:
+    network = network_behind()
+    network.heal()
+    network.dropped_types = {MessageType.SNAP}
+    for _ in range(3):
+        network.tick(1)
+        network.settle()
+        network[1].report_unreachable(3)
+        network.propose(1, b"more")
+        network.members[1].make_snapshot()
+        network[1].compact(network[1].applied)
+    assert sum(message.type is MessageType.SNAP for message in network.lost) == 1

@@ -321,3 +321,10 @@ def test_the_type_of_an_entry_selects_the_decoder_of_its_change() -> None:
     v1, v2 = ConfChange(ConfChangeType.ADD_NODE, 4), ConfChangeV2()
     assert codec.conf_change_of(Entry(1, 1, EntryType.CONF_CHANGE, codec.encode_conf_change(v1))) == v1
     assert codec.conf_change_of(Entry(1, 1, EntryType.CONF_CHANGE_V2)) == v2
+
+
+def test_a_padded_length_that_protobuf_refuses_is_malformed():
+    heartbeat = codec.encode_message(Message(MessageType.HEARTBEAT, to=1, from_=2, term=1))
+    assert codec.decode_message(heartbeat + b"\x62\x01x").context == b"x"
+    with pytest.raises(MalformedMessage):
+        codec.decode_message(heartbeat + b"\x62\x81" + b"\x80" * 8 + b"\x00x")
