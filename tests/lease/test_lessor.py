@@ -310,3 +310,49 @@ def test_demotion_removes_all_deadlines(primary: Lessor) -> None:
     primary.demote()
     assert primary.checkpoints_due(1e6) == []
     assert primary.expired(1e6) == []
+
+
+def test_key_moves_between_leases_and_to_none(lessor: Lessor) -> None:
+    lessor.grant(1, 10)
+    lessor.grant(2, 10)
+    lessor.move_key(b"moved", 1)
+    lessor.move_key(b"moved", 2)
+    lessor.move_key(b"detached", 1)
+    lessor.move_key(b"detached", 0)
+    assert (lessor.revoke(1), lessor.revoke(2)) == ([], [b"moved"])
+
+
+def test_renewal_does_not_shorten_the_extension_of_a_promotion(lessor: Lessor) -> None:
+    """The former leader may confirm a later renewal. It does not know the leases granted since."""
+    inherited = [1, 2, 3]
+    for lease_id in inherited:
+        lessor.grant(lease_id, 10)
+    lessor.promote(0.0, 5.0)
+    for lease_id in inherited:
+        lessor.renew(lease_id, 0.0)
+    grant(lessor, 4, 10, now=0.0)
+    grant(lessor, 5, 10, now=0.0)
+    assert lessor.expired(14.9) == [4, 5]
+    assert sorted(lessor.expired(15.0)) == inherited
+
+
+def test_longest_stall_since_the_renewal_counts_in_full(primary: Lessor) -> None:
+    grant(primary, 1, 10, now=0.0)
+    stall(primary, 1.0, 20.0)
+    stall(primary, 22.0, 60.0)
+    assert primary.lookup(1).expires_at == 70.0
+    primary.renew(1, 83.0)
+    stall(primary, 84.0, 30.0)
+    stall(primary, 115.0, 20.0)
+    assert primary.lookup(1).expires_at == 123.0
+
+
+def test_metrics_count_grants_renewals_and_revocations(primary: Lessor) -> None:
+    for lease_id in (1, 2, 3):
+        primary.grant(lease_id, 10)
+    primary.renew(1, 0.0)
+    primary.renew(2, 0.0)
+    primary.revoke(1)
+    metrics = primary.metrics
+    assert (metrics.granted, metrics.renewed, metrics.revoked) == (3, 2, 1)
+    assert metrics.ttls_s.sum == 30
