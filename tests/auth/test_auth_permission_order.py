@@ -31,6 +31,31 @@ GRANTS = [
         "badebfdcbadceeecacfefacceffcdcffccfbeadeccfcdceffcccfcfdcbfd",
         "L91Gb840ZvfTBFNRWj7XeHhMnoprucAS2i6txDEdaCO3JkPIKYgV5QUlmqsw",
     ),
+    # Partitions of these are unbalanced, so Go scatters some elements.
+    (
+        "acccaaaaadaccaaaaaccaaacccacaaacaaaaccaacaaadaaac",
+        "8QcD0XGA657MTLEfZdSFYH4KUgkhWjlVaONIbCe21PBJ3Rm9i",
+    ),
+    (
+        "bbcbccbbccbccbcbbcbbbbcbbbcbcccbbcbbbbbbcbcbbcbcb",
+        "kVbI0NDGPAKJ3YWfZO1RdL7c6haiFm95EQ4MC2XBeSgHTjUl8",
+    ),
+    (
+        "aaacaacaaccadadaaddaadaaaaaaaacdaacdaadcaaddaaaad",
+        "kMS4FNJ1K0XB2bG8T5POWQDa7efiRjlY96dU3AICZEghLcHVm",
+    ),
+    (
+        "babbaabaababaababaabaaaabbbbaabaaaaabbbbbaabbabab",
+        "jTfF8AICDW7KNMLgSHZX4Y15VlaB2JUGEbRP9Q6deO3hick0m",
+    ),
+    (
+        "adaafaaadaaaaaaaadaafaafaaafdaafdadaaaaaaaafadaaf",
+        "gCXB6L905A3GFMD2ZaTEUPIO7JbcdefQiklYH8jWS14VNhKRm",
+    ),
+    (
+        "aaacaaaacaaaaaaccacaaabacaccacabaaaacccaaaaaaaaccccaaaa",
+        "HCU456D7BSJ0LPK9NdEZWXY21AefghijkpqrsMVb8IRQaGTc3FOlmno",
+    ),
 ]
 
 

@@ -56,6 +56,7 @@ INVERTED = [
     ("f e-s z", "z-g z-l z-q z-y", "z-a z-d z-e z-f"),
     ("v r a q n a j n q q", "j-e n-a q-b q-m", "r-d r-o v-l v-p"),
     ("y y t q-r z r g r o q-r", "g-f q-p r-l y-v", "t-j z-g z-n z-w"),
+    ("b-d d-f", "c-a d-c e-c", "d-a d-b e-a"),
 ]
 
 

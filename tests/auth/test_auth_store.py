@@ -8,11 +8,13 @@ import pytest
 
 from etcdpy.auth import (
     AuthError,
+    AuthFailed,
     AuthInfo,
     AuthOldRevision,
     AuthStore,
     CorruptAuth,
     InvalidAuthMgmt,
+    NoPasswordUser,
     PermissionDenied,
     PermissionNotGiven,
     PermissionNotGranted,
@@ -337,3 +339,42 @@ def test_names_with_invalid_utf8_keep_their_bytes(store: AuthStore, backend: Bac
     apply_entry(store, "auth_role_delete", pb.AuthRoleDeleteRequest(role="r?"))
     apply_entry(store, "auth_user_delete", pb.AuthUserDeleteRequest(name="u?"))
     assert not [*backend.items(Bucket.AUTH_USERS), *backend.items(Bucket.AUTH_ROLES)]
+
+
+def test_login_is_compared_with_the_current_password(store: AuthStore) -> None:
+    enable(store)
+    add_user(store, "ann")
+    store.user_change_password(pb.AuthUserChangePasswordRequest(name="ann", hashedPassword="bmV3"))
+    assert store.password_hash_of("ann") == b"new"
+
+
+def test_user_without_a_password_gets_none_and_cannot_log_in(backend: Backend, store: AuthStore) -> None:
+    enable(store)
+    store.user_add(pb.AuthUserAddRequest(name="nop", options=UserAddOptions(no_password=True)))
+    store.user_change_password(pb.AuthUserChangePasswordRequest(name="nop", hashedPassword="bmV3"))
+    assert User.FromString(backend.get(Bucket.AUTH_USERS, b"nop")).password == b""
+    with pytest.raises(NoPasswordUser):
+        store.password_hash_of("nop")
+    with pytest.raises(AuthFailed):
+        store.authenticate("nop", "prefix", 1)
+
+
+def test_user_has_only_the_granted_roles(store: AuthStore) -> None:
+    store.role_add(pb.AuthRoleAddRequest(name="r"))
+    add_user(store, "ann", "r")
+    assert store.has_role("ann", "r")
+    assert not store.has_role("ann", "root")
+    assert not store.has_role("unknown", "r")
+
+
+def test_permitted_keys_end_with_the_permission_except_for_root(store: AuthStore) -> None:
+    assert store.permitted_end(AuthInfo("", 0), b"b", writes=True) is None
+    enable(store)
+    store.role_add(pb.AuthRoleAddRequest(name="r"))
+    grant(store, "r", b"a", b"c", Permission.READ)
+    add_user(store, "ann", "r")
+    ann = AuthInfo("ann", store.revision)
+    assert store.permitted_end(ann, b"b", writes=False) == b"c"
+    with pytest.raises(PermissionDenied):
+        store.permitted_end(ann, b"b", writes=True)
+    assert store.permitted_end(store.root, b"b", writes=True) is None

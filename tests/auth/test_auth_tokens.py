@@ -121,6 +121,26 @@ def test_tokens_of_one_user_or_of_all_are_invalidated() -> None:
     )
 
 
+def test_user_can_be_deleted_after_auth_was_disabled() -> None:
+    tokens = simple_tokens(Clock())
+    tokens.assign("ann", 1, "a", 1)
+    tokens.disable()
+    tokens.enable()
+    token = tokens.assign("ann", 1, "b", 2)
+    tokens.invalidate_user("ann")
+    assert tokens.identify(token, 1) is None
+
+
+def test_ttl_of_zero_means_five_minutes() -> None:
+    clock = Clock()
+    tokens = simple_tokens(clock, ttl_s=0)
+    used, unused = (tokens.assign("ann", 1, prefix, 1) for prefix in ("used", "unused"))
+    clock.now += 300
+    assert tokens.identify(used, 1) is not None
+    clock.now += 1
+    assert tokens.identify(unused, 1) is None
+
+
 def test_empty_flag_disables_tokens() -> None:
     tokens = create_tokens("")
     with pytest.raises(AuthFailed):
