@@ -8,6 +8,7 @@ import gc
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock
 
 import grpc
 import pytest
@@ -284,6 +285,28 @@ def test_task_that_is_cancelled_at_any_call_leaves_no_key(client, shared_server,
     run(scenario())
 
 
+def test_task_that_is_cancelled_during_its_write_ends_after_the_removal(client, shared_server, monkeypatch):
+    monkeypatch.setattr(waiting_line, "REMOVAL_WAIT_S", TIMEOUT_S)
+
+    async def scenario():
+        async with shared_server.async_client() as own:
+            send = own._transport.send
+
+            async def cancel_after_the_write(endpoint, rpc, *arguments):
+                response = await send(endpoint, rpc, *arguments)
+                if rpc is rpcs.TXN:
+                    task.cancel()
+                    await own.get("k")
+                return response
+
+            own._transport.send = cancel_after_the_write
+            task = asyncio.create_task(own.lock("name", ttl=TTL_S).acquire())
+            await asyncio.wait([task])
+            assert (task.cancelled(), client.get(prefix("name/")).count) == (True, 0)
+
+    run(scenario())
+
+
 def test_key_is_removed_when_asyncio_cancels_all_tasks_on_exit(client, shared_server):
     async def hold(held):
         async with shared_server.async_client() as own, own.lock("name", ttl=TTL_S):
@@ -415,6 +438,37 @@ def test_one_guard_serves_all_delayed_writes_of_a_key(client, monkeypatch, guard
             with client.lock("name", lease=lease):
                 pass
     assert len(guards) == 1
+
+
+def test_delayed_write_gets_a_new_guard_after_the_last_has_ended(client, monkeypatch, guards):
+    monkeypatch.setattr(lock_queue, "LATE_WRITE_S_MAX", 0)
+    fail_transactions(client, monkeypatch, errors := [])
+    with client.lease(TTL_S) as lease:
+        for number in range(2):
+            errors.append(timed_out())
+            with client.lock("name", lease=lease):
+                pass
+            assert len(guards) == number + 1
+            run_sync(guards[number])
+
+
+def test_failed_release_is_repeated_only_while_the_lease_is_held(client, clock, monkeypatch):
+    lock = client.lock("name", lease=client.lease(TTL_S))
+    assert lock.acquire()
+    claim = lock._claim
+    clock.advance(TTL_S)
+    fail_transactions(client, monkeypatch, errors := [timed_out(), timed_out()])
+    lock.release()
+    eventually(lambda: claim.is_removed)
+    assert len(errors) == 1
+
+
+def test_release_with_an_own_lease_leaves_no_work_in_the_background(client, monkeypatch):
+    start = Mock(wraps=client._transport.run_in_background)
+    monkeypatch.setattr(client._transport, "run_in_background", start)
+    with client.lock("name", ttl=TTL_S):
+        pass
+    assert "unlock" not in [call.args[1] for call in start.call_args_list]
 
 
 @pytest.mark.parametrize("recipe", ["lock", "semaphore", "queue"])

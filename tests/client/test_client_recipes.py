@@ -98,6 +98,7 @@ def test_next_waiter_gets_the_lock_when_the_holder_loses_its_lease(sync_client: 
     assert not got.is_set()
     sync_client.revoke(int(first.key.rpartition(b"/")[2], 16))
     assert got.wait(TIMEOUT_S)
+    assert second._turn_revision > second.revision  # `etcdpyctl lock` exports it as ETCD_LOCK_REV
     thread.join(TIMEOUT_S)
     second.release()
 
@@ -284,6 +285,15 @@ def test_transaction_reads_one_revision_and_its_own_writes(sync_client: Client) 
     assert sync_client.transact(move) == (b"2", b"2", None)
     assert sync_client.get("c").value == b"new"
     assert sync_client.get("b").kv is None
+
+
+def test_every_read_of_a_transaction_has_the_revision_of_the_first(sync_client: Client) -> None:
+    def read(txn: Transaction) -> list[bytes | None]:
+        first = txn.get("a")
+        sync_client.txn((), [op.put(key, "new") for key in "abc"])
+        return [first, txn.get("b"), txn.get("c")]
+
+    assert sync_client.transact(read) == [None, None, None]
 
 
 def test_transaction_fails_after_too_many_conflicts(sync_client: Client) -> None:

@@ -68,6 +68,21 @@ def test_limit_of_every_holder_is_respected(client):
         assert client.semaphore("s", 5).acquire(0)
 
 
+def test_async_block_holds_a_permit(run):
+    async def scenario(client):
+        async with client.semaphore("s", 1, ttl=TTL_S):
+            assert not await client.semaphore("s", 1).acquire(0)
+        assert await client.semaphore("s", 1).acquire(0)
+
+    run(scenario)
+
+
+def test_key_without_a_limit_takes_one_permit(client):
+    client.put("s.semaphore/line/by-hand", "no number")
+    with client.semaphore("s", 2):
+        assert not client.semaphore("s", 2).acquire(0)
+
+
 def test_similar_names_do_not_mix(client):
     for name in ("a/b", "a", "a/line", "a.semaphore", "ab"):
         assert client.semaphore(name, 1).acquire(0)

@@ -150,6 +150,36 @@ def test_waiting_workers_are_served_in_order(client, queue):
         assert [one.result().value for one in waiting] == [b"a", b"b", b"c"]
 
 
+def test_idle_worker_watches_instead_of_polling(client, queue, monkeypatch):
+    watch = client._watch
+
+    def put_and_watch(*arguments, **options):
+        queue.put("a")
+        return watch(*arguments, **options)
+
+    monkeypatch.setattr(client, "_watch", put_and_watch)
+    assert queue.get(TIMEOUT_S).value == b"a"
+
+
+def test_async_block_finishes_its_item_unless_it_raises(either_server, queue):
+    async def main():
+        async with either_server.async_client() as own:
+            with pytest.raises(ZeroDivisionError):
+                async with own.queue("q").get():
+                    raise ZeroDivisionError
+            async with own.queue("q").get(0) as item:
+                return item.value, item.deliveries
+
+    queue.put_many(["a", "b"])
+    assert asyncio.run(asyncio.wait_for(main(), TIMEOUT_S)) == (b"a", 2)
+    assert drain(queue) == [b"b"]
+
+
+def test_empty_batch_writes_nothing(client, queue):
+    queue.put_many([])
+    assert client.get(prefix("")).count == 0
+
+
 def test_similar_names_do_not_mix(client):
     names = ["q", "q/items", "q.queue", "qq", "q/"]
     for name in names:
@@ -245,6 +275,9 @@ def test_get_and_done_without_a_response_take_effect_once(client, is_lease_given
     item.done(op.put("result", item.value))
     result = client.get("result").kv
     assert (item.deliveries, result.value, result.version, drain(queue)) == (1, b"a", 1, [b"b"])
+    with pytest.raises(NotHeld) as caught:
+        item.done()
+    assert not caught.value.maybe_applied
 
 
 def test_done_says_when_its_outcome_is_unknown(client, queue, clock):
