@@ -1,12 +1,17 @@
-"""Which parts run on this operating system. The client and `etcdpyctl` run on all; the others need Unix."""
+"""Differences between operating systems. The client and `etcdpyctl` run on all; the other parts need Unix."""
 
 from __future__ import annotations
 
 import sys
+import time
 from typing import Final
 
 NEEDS_UNIX: Final = (
     "{} needs Linux or macOS; on Windows, run it in WSL or Docker. Only etcdpyctl and etcdpy.client run here."
+)
+# On Linux and macOS, `time.monotonic` stands still while the machine is suspended. These clocks do not.
+BOOT_CLOCK: Final[int | None] = getattr(
+    time, "CLOCK_MONOTONIC" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None
 )
 
 

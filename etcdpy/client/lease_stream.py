@@ -12,7 +12,6 @@ coroutines, which only renew leases and wake those who wait.
 from __future__ import annotations
 
 import os
-import sys
 import time
 from collections import deque
 from dataclasses import dataclass, field
@@ -25,6 +24,7 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import DeadlineExceeded, EtcdError, ForkError, LeaseNotFound
 from etcdpy.client.persistent_stream import PersistentStream
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.systems import BOOT_CLOCK
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -38,15 +38,11 @@ WAIT_S_MAX: Final = 1.0
 # The server answers the renewal of an expired lease with this TTL or less.
 _TTL_GONE: Final = 0
 TEXT_NOT_FOUND: Final = "etcdserver: requested lease not found"
-# On Linux and macOS, `time.monotonic` stands still while the machine is suspended. These clocks do not.
-_CLOCK_ID: Final[int | None] = getattr(
-    time, "CLOCK_MONOTONIC" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None
-)
 
 
 def clock() -> float:
     """Return seconds on a monotonic clock that also counts while the machine is suspended."""
-    return time.monotonic() if _CLOCK_ID is None else time.clock_gettime(_CLOCK_ID)
+    return time.monotonic() if BOOT_CLOCK is None else time.clock_gettime(BOOT_CLOCK)
 
 
 @dataclass(slots=True, weakref_slot=True, eq=False)

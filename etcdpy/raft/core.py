@@ -80,6 +80,7 @@ class Core:
 
         # Leaders.
         self.transferee = 0
+        self.has_sent_timeout_now = False
         self.transfer_elapsed = 0  # a timer of its own, so that transfers do not postpone CheckQuorum
         self.pending_conf_index = 0  # until this index is applied, configuration changes are refused
         self.uncommitted_bytes = 0
@@ -228,6 +229,7 @@ class Core:
         self.votes = {}
         self.early.reset()
         self.transferee = 0
+        self.has_sent_timeout_now = False
         self.pending_conf_index = 0
         self.uncommitted_bytes = 0
         self.lagging.clear()

@@ -287,7 +287,7 @@ def _handle_acknowledgement(core: Core, message: Message, progress: Progress) ->
     while maybe_send_append(core, to, progress, allow_empty=False):
         pass
     if to == core.transferee and progress.match == core.log.last_index:
-        core.send(Message(MessageType.TIMEOUT_NOW, to=to))
+        _send_timeout_now(core)
 
 
 def report_unreachable(core: Core, id_: int) -> None:
@@ -415,9 +415,14 @@ def _handle_transfer(core: Core, message: Message) -> None:
     core.transferee = to
     core.trace("transfer_begins", to=to)
     if progress.match == core.log.last_index:
-        core.send(Message(MessageType.TIMEOUT_NOW, to=to))
+        _send_timeout_now(core)
     else:
         maybe_send_append(core, to, progress, allow_empty=True)
+
+
+def _send_timeout_now(core: Core) -> None:
+    core.has_sent_timeout_now = True
+    core.send(Message(MessageType.TIMEOUT_NOW, to=core.transferee))
 
 
 HANDLERS: Final[dict[MessageType, Handler]] = {

@@ -355,6 +355,11 @@ class RawNode:
         return self._core.role is Role.LEADER and self._core.early.is_candidate
 
     @property
+    def is_leader_without_transfer(self) -> bool:
+        """Whether this member is the leader, and has not told another one to take over in this term."""
+        return self._core.role is Role.LEADER and not self._core.has_sent_timeout_now
+
+    @property
     def sent_round(self) -> int:
         """The number of the latest round of heartbeats that this member has begun, in any term."""
         return self._core.reads.sent_round

@@ -56,8 +56,8 @@ if TYPE_CHECKING:
     from etcdpy.server.history import History
     from etcdpy.server.linearizable_reads import ReadDone
     from etcdpy.server.membership_changes import Connections
+    from etcdpy.server.platform import Platform
     from etcdpy.server.proposals import Done, RequestIds
-    from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.state import State
 
 # New proposals wait while more committed entries than this have not been applied.
@@ -110,8 +110,7 @@ class Member:
         node: RawNode,
         state: State,
         request_ids: RequestIds,
-        clock: Callable[[], float],
-        scheduler: Scheduler,
+        platform: Platform,
         log: Logger,
     ) -> None:
         self.config = config
@@ -120,8 +119,8 @@ class Member:
         self.node = node
         self.state = state
         self.request_ids = request_ids
-        self.clock = clock
-        self.scheduler = scheduler
+        self.clock = clock = platform.clock
+        self.scheduler = platform.scheduler
         self.log = log
         self.metrics = MemberMetrics()
         self.on_work: Callable[[], None] = lambda: None
@@ -144,7 +143,9 @@ class Member:
         self._lost = LostProposals(self, self._pending)
         self._inbox = Inbox(self._pending, self._lost.handed_over)
         self._forwarded = ForwardedProposals(node, clock, election_s)
-        self._quorum_contact = QuorumContact(node, election_s, config.election_ticks)
+        self.quorum_contact = QuorumContact(
+            node, platform.boot_clock, config.election_ticks, config.heartbeat_interval_ms / 1000
+        )
         self.committed = CommittedEntries(self, self._pending)
         self._transfers: list[tuple[int, float, Callable[[Exception | None], None]]] = []
         self.is_stopped = False
@@ -184,8 +185,12 @@ class Member:
 
     @property
     def is_confirmed_leader(self) -> bool:
-        """Whether this member is the leader, and any successor will honour a renewal that it confirms now."""
-        return self.is_leader and self._quorum_contact.is_recent(self.clock())
+        """Whether this member is the leader, and any successor will honour a renewal that it confirms now.
+
+        The target of a transfer may take over at any later time. If it is a member of etcd, a renewal there
+        cancels the extension of the lease, which was to cover this member's renewals.
+        """
+        return self.node.is_leader_without_transfer and self.quorum_contact.is_recent()
 
     @property
     def lease_extension_s(self) -> float:
@@ -370,9 +375,9 @@ class Member:
     def tick(self) -> None:
         """Process timeouts. Called once in a heartbeat interval."""
         self._leader_monitor.report()
-        now = self.clock()
-        self._quorum_contact.mark(now)
+        self.quorum_contact.mark()
         self.node.tick()
+        now = self.clock()
         self._count_late_heartbeats(now)
         self._pending.expire(now, self._timeout_error)
         self._lost.check()

@@ -23,7 +23,7 @@ from etcdpy.server.errors import BadLeaderTransferee, NoSpace, NotLeader, Server
 from etcdpy.server.history import REFUSED
 from etcdpy.server.lease_lists import Listings, list_keys
 from etcdpy.server.proposals import Result
-from etcdpy.server.renewal_batches import MUST_WAIT, NOT_FOUND
+from etcdpy.server.renewal_batches import MUST_WAIT
 from etcdpy.server.report.status import StatusReport
 
 if TYPE_CHECKING:
@@ -241,14 +241,11 @@ class MemberApi:
         self.at_leader(lambda: self._renew_lease(lease_id, done, otherwise), otherwise, done)
 
     def renew_lease_now(self, lease_id: int) -> int:
-        """Renew a lease within `at_leader`. Return its TTL, or `NOT_FOUND` or `MUST_WAIT`."""
+        """Renew a lease within `at_leader`. Return its TTL, or `MUST_WAIT`."""
         member = self._member
         lessor = member.state.lessor
         lease = lessor.lookup(lease_id)
-        if lease is None:
-            # Its grant may be among the entries that are committed and not applied.
-            return NOT_FOUND if member.applied_index >= member.node.commit else MUST_WAIT
-        if lease.has_expired or lessor.has_checkpoint(lease):
+        if lease is None or lease.has_expired or lessor.has_checkpoint(lease):
             return MUST_WAIT
         return lessor.renew(lease_id, member.clock())
 
@@ -289,7 +286,7 @@ class MemberApi:
         elif lease is not None:
             # If another member is elected before the revocation, it fails and the lease continues there.
             lessor.when_revoked(lease_id, lambda: self.renew_lease_here(lease_id, done, otherwise))
-        elif ttl == NOT_FOUND or is_caught_up:
+        elif is_caught_up:
             done(Result(error=LeaseNotFound(f"lease {lease_id:x} not found")))
         else:
 
@@ -301,7 +298,8 @@ class MemberApi:
                 else:
                     done(Result(error=error))
 
-            member.when_caught_up(caught_up)
+            # Clients give up a lease that is not found, and a successor may have granted it already.
+            member.confirm_read(caught_up)
 
     def _renew_checkpointed(self, lease_id: int, done: Done, otherwise: Callable[[], None]) -> None:
         """Renew a lease, and confirm that when its checkpoint is cleared, which a new leader would use."""
@@ -339,7 +337,7 @@ class MemberApi:
                 self._lease_time_to_live(request, done)
 
         if member.is_leader:
-            member.when_caught_up(look_up)  # the grant may be among the entries that are not applied
+            member.confirm_read(look_up)  # a successor may have granted or revoked the lease
         else:
             forward()
 

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
@@ -14,6 +15,7 @@ from etcdpy.backend.volume import volume_of
 from etcdpy.lease.lessor import CHECKPOINT_INTERVAL_S
 from etcdpy.raft.config import MIB
 from etcdpy.server.extension import Extension
+from etcdpy.systems import BOOT_CLOCK
 
 if TYPE_CHECKING:
     import asyncio
@@ -46,6 +48,7 @@ class Limits:
 
 
 DEFAULT_LIMITS = Limits()
+_BOOT_CLOCK = time.monotonic if BOOT_CLOCK is None else partial(time.clock_gettime, BOOT_CLOCK)
 
 
 @dataclass(slots=True)
@@ -53,7 +56,7 @@ class Platform:
     """Clock, event loop, disk, threads and random numbers of one member.
 
     Attributes:
-        clock: monotonic time in seconds.
+        clock: monotonic time in seconds. `boot_clock` also counts while the machine is suspended.
         unix_ns: time of day.
         randrange: returns a random number from 0 up to, but not including, its argument.
         files: the file system of the write-ahead log and of raft snapshots.
@@ -77,6 +80,7 @@ class Platform:
     limits: Limits = DEFAULT_LIMITS
     extension: type[Extension] = Extension
     volume_of: Callable[[Path], Volume | None] = volume_of
+    boot_clock: Callable[[], float] = _BOOT_CLOCK
 
 
 class StatePlatform(Protocol):

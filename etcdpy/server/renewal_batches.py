@@ -15,8 +15,9 @@ if TYPE_CHECKING:
 PATH: Final = "/etcdpy/leases"
 # The leader renews a batch in one step.
 RENEWALS_MAX: Final = 1024
+# Only leaders of earlier releases send this. Now a quorum has to confirm that a lease does not exist.
 NOT_FOUND: Final = 0
-# The answer depends on an entry that is not applied. The sender repeats this renewal in a request of its own.
+# The answer has to wait for an entry or a quorum. The sender repeats this renewal in a request of its own.
 MUST_WAIT: Final = -1
 
 

@@ -85,8 +85,7 @@ class Runtime:
             parts.node,
             parts.state,
             RequestIds(parts.identity.member_id, platform.unix_ns() // 1_000_000),
-            platform.clock,
-            platform.scheduler,
+            platform,
             log,
         )
         self.member.history = parts.history

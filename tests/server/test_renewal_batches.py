@@ -27,7 +27,7 @@ def renew(cluster, process, body):
 
 def test_only_the_leader_answers_a_batch(cluster):
     leader, body = cluster.leader(), batches.encode([8, LEASE])
-    assert renew(cluster, leader, body) == (200, batches.encode([batches.NOT_FOUND, TTL_S]))
+    assert renew(cluster, leader, body) == (200, batches.encode([batches.MUST_WAIT, TTL_S]))
     assert renew(cluster, cluster.others(leader)[0], body)[0] == 503
 
 

@@ -58,7 +58,7 @@ class LeaseExpiry:
             self._was_confirmed = True
             return
         # Without recent contact to a quorum, renewals wait for one.
-        is_confirmed = member.is_confirmed_leader
+        is_confirmed = member.quorum_contact.is_recent()
         blocked_s = 0.0 if is_confirmed or self._was_confirmed else now - self._checked_before
         self._was_confirmed = is_confirmed
         lessor.stalls.check(now, now + self._interval_s, blocked_s)
