@@ -28,6 +28,8 @@ IDLE_CONNECTIONS_MAX = 1024
 # If there are more than a few, those that were not needed for some time are closed.
 IDLE_CONNECTIONS_MIN = 8
 IDLE_SECONDS = 10.0
+# A caller says with these methods that its request changes nothing (RFC 9110, section 9.2.1).
+SAFE_METHODS = frozenset({"GET"})
 
 
 class HttpError(ConnectionError):
@@ -92,7 +94,7 @@ class HttpClient:
                         self._failed_urls.discard(url)
                         return response
                     except ConnectionError:
-                        if is_new or connection.status or method != "GET":
+                        if is_new or connection.status or method not in SAFE_METHODS:
                             raise
                     finally:
                         self._release(url, connection)

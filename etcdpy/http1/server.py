@@ -35,7 +35,7 @@ class HttpServer:
         self.report = report
         self.limits = limits or HttpLimits()
         self.loop = asyncio.get_running_loop()
-        self.connections: set[ServerConnection] = set()
+        self.connections: dict[ServerConnection, None] = {}  # ordered, so that a simulation can be replayed
         self._evicted: set[ServerConnection] = set()  # until the event loop reports them as closed
         self.tasks: set[asyncio.Task[None]] = set()
         self._is_closing = False
@@ -58,7 +58,7 @@ class HttpServer:
         If there are too many, close those that have been silent for the longest time. Under a large limit
         these are several, because finding them takes a pass over all connections.
         """
-        self.connections.add(connection)
+        self.connections[connection] = None
         connections_max = self.limits.connections_max
         if self._is_closing:
             connection.abort()
@@ -74,7 +74,7 @@ class HttpServer:
 
     def remove(self, connection: ServerConnection) -> None:
         """Remove a closed connection."""
-        self.connections.discard(connection)
+        self.connections.pop(connection, None)
         self._evicted.discard(connection)
         if not self.connections:
             self._empty.set()

@@ -25,8 +25,7 @@ class ArchivedCluster:
     def __init__(self, size=3, *, after=None, **settings):
         self.simulator = simulator = Simulator(1, size)
         self.clock, self.network = simulator.clock, simulator.network
-        self.network.loss = self.network.repeat = self.network.jitter_s = self.network.slow = 0.0
-        self.network.delay_s = 0.001
+        self.network.make_reliable()
         simulator.world.delayed_share = 0.0
         self.backups = SimBackups(simulator.world, 1)
         if after is not None:

@@ -199,7 +199,7 @@ async def test_disconnect_cancels_the_request_without_an_error_report() -> None:
             peer.abort()
         await wait_until(lambda: len(ended) == 3)
         await wait_until(lambda: not server.http.tasks)
-        assert (server.errors, server.http.connections) == ([], set())
+        assert (server.errors, server.http.connections) == ([], {})
 
 
 @on_both_loops

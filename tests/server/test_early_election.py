@@ -6,6 +6,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import CAMPAIGN_EARLY, Message, MessageType
+from etcdpy.testing.simulation.network import Cut
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
@@ -15,7 +16,6 @@ ELECTION_S = 1.0
 
 def start(**settings):
     cluster = ThreeMembers(election_timeout_ms=1000, **{"pre_vote": True, **settings})
-    cluster.processes[0].world.delayed_share = 0.0
     leader = cluster.elect()
     cluster.propose(leader, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=60))
     cluster.run_for(1)
@@ -24,7 +24,9 @@ def start(**settings):
 
 def cut(leader, *followers, is_refusing=True):
     pairs = [(leader.member.member_id, one.member.member_id) for one in followers]
-    leader.world.network.cut([*pairs, *(pair[::-1] for pair in pairs)], is_refusing=is_refusing)
+    leader.world.network.cut(
+        [*pairs, *(pair[::-1] for pair in pairs)], Cut.REFUSE if is_refusing else Cut.NO_ROUTE
+    )
 
 
 def terms(cluster):
@@ -77,7 +79,7 @@ def test_there_is_no_early_election_unless_all_conditions_hold(case):
     term = leader.node.term
     if case == "leader is heard":
         pairs = [(one.member.member_id, leader.member.member_id) for one in (first, second)]
-        leader.world.network.cut(pairs, is_refusing=True)
+        leader.world.network.cut(pairs, Cut.REFUSE)
     else:
         cut(leader, first, second, is_refusing=case != "no refusal")
     cluster.run_for(0.75 * ELECTION_S)
@@ -99,14 +101,13 @@ def test_one_follower_that_is_refused_changes_nothing():
 def test_a_candidate_of_etcd_gets_no_early_vote(context, has_failed):
     cluster, leader, first, second = start()
     cut(leader, first, second)
-    sent = []
-    leader.world.network.deliver = sent.append
+    cluster.is_held = lambda message: True
     cluster.run_for(3 * TICK_S)
     node = first.node
     request = Message(MessageType.VOTE, node.id, second.node.id, node.term + 1, context=CAMPAIGN_EARLY)
     if has_failed:
-        first.step(request)  # its log is too short, and the member has no leader afterwards
-    first.step(
+        cluster.deliver(request)  # its log is too short, and the member has no leader afterwards
+    cluster.deliver(
         replace(request, term=node.term + 1, log_term=node.term, index=node.last_index, context=context)
     )
     assert (node.vote == second.node.id and node.term > leader.node.term) == bool(context)

@@ -69,7 +69,7 @@ def test_a_long_step_is_measured_and_logged_once_with_its_kind(ticking):
 
 def test_a_pause_of_the_process_is_not_blamed_on_long_work(ticking):
     ticking.process.member.scheduler.note("compaction", 0.003)
-    ticking.process.machine.paused_until = ticking.cluster.clock.now + 0.4
+    ticking.process.machine.cpu.paused_until = ticking.cluster.clock.now + 0.4
     ticking.cluster.pass_time(0.7)
     assert late_ticks(ticking) == 1
     assert [work for work, _ in ticking.blocked()] == ["requests, or a pause of the process"]

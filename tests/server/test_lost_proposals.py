@@ -26,16 +26,15 @@ def errors(results):
     return [result.error and type(result.error) for result in results]
 
 
-def intercept_proposals(process):
+def intercept_proposals(cluster):
     """Hold forwarded proposals back until the returned function is called."""
-    network, held = process.world.network, []
-    deliver = network.deliver
-    network.deliver = lambda one: held.append(one) if one.type is MessageType.PROP else deliver(one)
+    held = []
+    cluster.is_held = lambda message: message.type is MessageType.PROP and not held.append(message)
 
     def release():
-        network.deliver = deliver
+        cluster.is_held = lambda message: False
         for message in held:
-            deliver(message)
+            cluster.deliver(message)
 
     return release
 
@@ -53,6 +52,7 @@ def test_a_lost_write_fails_after_the_first_entry_of_the_next_leader(kind):
         follower.api.change_members(update, lost.append)
     cluster.run_for(0.1)
     cluster.disconnect(leader, follower, other)
+    cluster.pass_time(0.01)  # the follower notices that its connections are closed
     put(follower, waiting)
     cluster.run_until(lambda: bool(lost) or follower.member.applied_term > term)
     assert follower.member.applied_term > term
@@ -77,7 +77,7 @@ def test_a_write_in_the_log_of_the_next_leader_succeeds():
 
 def test_a_write_that_the_former_leader_forwards_late_succeeds():
     cluster, leader, follower, other = start()
-    release, results = intercept_proposals(follower), []
+    release, results = intercept_proposals(cluster), []
     put(follower, results)
     leader.member.transfer_leadership(other.member.member_id, lambda error: None)
     cluster.run_for(0.4)
@@ -90,7 +90,7 @@ def test_a_write_that_the_former_leader_forwards_late_succeeds():
 
 def test_a_write_that_the_former_leader_drops_fails_after_an_election_timeout():
     cluster, leader, follower, other = start()
-    intercept_proposals(follower)
+    intercept_proposals(cluster)
     results = []
     put(follower, results)
     leader.member.transfer_leadership(other.member.member_id, lambda error: None)

@@ -53,7 +53,7 @@ def test_requests_of_clients_wait_for_the_first_entry() -> None:
     renewed: list[Result] = []
     found: list[Result] = []
     new = change_leader(cluster)
-    new.peers.post = lambda *arguments: pytest.fail("the leader has forwarded a request")
+    new.peers.calls.post = lambda *arguments: pytest.fail("the leader has forwarded a request")
     new.api.renew_lease(LEASE, renewed.append)
     new.api.lease_time_to_live(pb.LeaseTimeToLiveRequest(ID=LEASE), found.append)
     cluster.run_until(lambda: bool(renewed and found))

@@ -26,10 +26,7 @@ def test_a_membership_change_at_a_member_without_a_leader_is_withdrawn():
     leader = cluster.elect()
     alone = next(one for one in cluster.processes if one is not leader)
     members = leader.api.member_list()
-    network, deliver = alone.world.network, alone.world.network.deliver
-    network.deliver = lambda message: (
-        alone.member.member_id in (message.to, message.from_) or deliver(message)
-    )
+    cluster.is_held = lambda message: alone.member.member_id in (message.to, message.from_)
     cluster.run_until(lambda: not alone.member.leader_id)
 
     results = []
@@ -37,7 +34,7 @@ def test_a_membership_change_at_a_member_without_a_leader_is_withdrawn():
     run_for(cluster, alone.member.request_timeout_s + 1)
     assert [type(result.error) for result in results] == [CallerDeadline]
 
-    network.deliver = deliver
+    cluster.is_held = lambda message: False
     cluster.propose(alone, "put", pb.PutRequest(key=b"k"))
     run_for(cluster, 1)
     assert [one.peerURLs for one in leader.api.member_list()] == [one.peerURLs for one in members]

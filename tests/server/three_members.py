@@ -9,13 +9,15 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.server.scheduler import ROWS_MAX
+from etcdpy.testing.simulation.network import Cut
 from etcdpy.testing.simulation.simulator import HEARTBEAT_MS, Simulator
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from google.protobuf.message import Message
+    from google.protobuf.message import Message as Request
 
+    from etcdpy.raft.messages import Message
     from etcdpy.server.proposals import Result
     from etcdpy.testing.simulation.machine import Process
 
@@ -30,33 +32,37 @@ class ThreeMembers:
     def __init__(self, rows_max: int = ROWS_MAX, **settings: Any) -> None:
         simulator = Simulator(1, 3)
         simulator.world.rows_max = rows_max
-        simulator.world.lazy = 0.0
-        self.clock, network = simulator.clock, simulator.network
-        self._network = network
-        network.loss = network.repeat = network.jitter_s = network.slow = 0.0
-        network.delay_s = 0.001
-        network.deliver = self._deliver
+        simulator.world.delayed_share = 0.0
+        simulator.world.on_start = self._intercept_messages
+        self.clock, self._network = simulator.clock, simulator.network
+        self._network.make_reliable()
+        self.frozen: Process | None = None
+        self.unread: list[Message] = []
+        self.is_held: Callable[[Message], object] = lambda message: False
+        """Called with each raft message that arrives. If it returns true, the member does not get it."""
         for machine in simulator.machines.values():
             machine.speed = disk(0.0)
             machine.config = replace(machine.config, **settings)
         self.processes = [machine.start() for machine in simulator.machines.values()]
-        self.frozen: Process | None = None
-        self.unread: list[Any] = []
 
-    def _deliver(self, message: Any) -> None:
-        process = next((one for one in self.processes if one.member.member_id == message.to), None)
-        if process is None:
-            return  # added to the cluster, but not started
-        if process is self.frozen:
-            self.unread.append(message)
-        else:
-            process.member.step(message)
-            process.run_pending()
+    def _intercept_messages(self, process: Process) -> None:
+        def step(message: Message) -> None:
+            if process is self.frozen:
+                self.unread.append(message)
+            elif not self.is_held(message):
+                process.member.step(message)
+
+        process.peer_api.step = step
+
+    def deliver(self, message: Message) -> None:
+        """Pass a message to its receiver, without the network."""
+        process = next(one for one in self.processes if one.member.member_id == message.to)
+        process.run_pending(process.member.step, message)
 
     def disconnect(self, process: Process, *others: Process) -> None:
-        """Drop all messages between a member and the others. This replaces earlier cuts."""
+        """Close all connections between a member and the others. This replaces earlier cuts."""
         pairs = [(process.member.member_id, other.member.member_id) for other in others]
-        self._network.cut([*pairs, *((to, sender) for sender, to in pairs)])
+        self._network.cut([*pairs, *((to, sender) for sender, to in pairs)], Cut.NO_ROUTE)
 
     def reconnect(self) -> None:
         self._network.cut([])
@@ -95,7 +101,7 @@ class ThreeMembers:
         ids = {process.member.leader_id for process in running}
         return next((one for one in running if ids == {one.member.member_id}), None)
 
-    def propose(self, process: Process, kind: str, request: Message) -> None:
+    def propose(self, process: Process, kind: str, request: Request) -> None:
         answers: list[Result] = []
         process.member.propose(kind, request.SerializeToString(), answers.append)
         process.run_pending()

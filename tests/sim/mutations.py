@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
+from etcdpy.http1 import client as http_client
 from etcdpy.lease import Lessor
 from etcdpy.lease.stalls import Stalls
 from etcdpy.mvcc import Store
@@ -21,9 +22,11 @@ from etcdpy.raft import election, leader
 from etcdpy.raft.log import Log
 from etcdpy.raft.messages import EntryType, HardState, Message, MessageType, ReadState, Role
 from etcdpy.raft.raw_node import RawNode
+from etcdpy.raft.tracker import VoteResult
 from etcdpy.server import committed_entries
 from etcdpy.server.apply.requests import decode_entry, kind_of
 from etcdpy.server.committed_entries import CommittedEntries
+from etcdpy.server.errors import Timeout, TimeoutDueToLeaderFail
 from etcdpy.server.linearizable_reads import ReadQueue
 from etcdpy.server.lost_proposals import LostProposals
 from etcdpy.server.member import Member
@@ -116,9 +119,89 @@ def propose_twice() -> Any:
     return patch.object(LostProposals, "check", check)
 
 
-def elect_early_without_longer_leases() -> Any:
-    """A leader that was elected early extends the leases by one election timeout, like any other."""
-    return patch.object(RawNode, "is_elected_early", property(lambda self: False))
+def propose_again_as_new_request() -> Any:
+    """A put that has failed with its leader is proposed again with the same value and another request id."""
+    original = Member.propose
+
+    def propose(self: Any, kind: str, data: bytes, done: Any, *rest: Any, **options: Any) -> None:
+        def retry(result: Any) -> None:
+            if kind == "put" and isinstance(result.error, Timeout | TimeoutDueToLeaderFail):
+                original(self, kind, data, done, *rest, **options)
+            else:
+                done(result)
+
+        original(self, kind, data, retry, *rest, **options)
+
+    return patch.object(Member, "propose", propose)
+
+
+def repeat_post_on_closed_connection() -> Any:
+    """The HTTP client repeats any request whose pooled connection closes without a response."""
+    return patch.object(http_client, "SAFE_METHODS", {"GET", "POST"})
+
+
+def confirm_reads_by_their_context() -> Any:
+    """Heartbeats carry the context of the latest read, which confirms all reads that are queued before it."""
+
+    def pending(core: Any) -> dict[bytes, tuple[Message, int, dict[int, bool]]]:
+        """Return request, index and acknowledgements by context."""
+        return vars(core).setdefault(f"reads_of_term_{core.term}", {})
+
+    def confirm(core: Any, request: Message) -> None:
+        if core.tracker.is_only_voter(core.id):
+            confirm_by_round(core, request)
+            return
+        context = request.entries[0].data
+        pending(core).setdefault(context, (request, core.log.committed, {core.id: True}))
+        broadcast(core, context)
+
+    def broadcast(core: Any, context: bytes = b"") -> None:
+        first = len(core.messages)
+        broadcast_round(core)
+        for message in core.messages[first:]:
+            message.context += context or next(reversed(pending(core)), b"")
+
+    def handle_response(core: Any, message: Message) -> None:
+        handle_round(core, replace(message, context=message.context[:8]))  # renewals still need the rounds
+        reads, context = pending(core), message.context[8:]
+        if context in reads:
+            reads[context][2][message.from_] = True
+            if core.tracker.vote_result(reads[context][2]) is VoteResult.WON:
+                while context in reads:
+                    leader._respond_to_read(core, *reads.pop(next(iter(reads)))[:2])
+
+    confirm_by_round, broadcast_round = leader._confirm_read, leader.broadcast_heartbeat
+    handle_round = leader.HANDLERS[MessageType.HEARTBEAT_RESP]
+    stack = ExitStack()
+    stack.enter_context(patch.object(leader, "_confirm_read", confirm))
+    stack.enter_context(patch.object(leader, "broadcast_heartbeat", broadcast))
+    stack.enter_context(patch.dict(leader.HANDLERS, {MessageType.HEARTBEAT_RESP: handle_response}))
+    return stack
+
+
+def renew_until_stepping_down() -> Any:
+    """A leader renews leases until it steps down, which takes ticks. Only after a pause it asks a quorum."""
+    count_late = Member._count_late_heartbeats
+
+    def check_pause(self: Any, now: float) -> None:
+        if now - self._ticked_at > self._late_s:
+            self.round_after_pause = self.node.sent_round
+        count_late(self, now)
+
+    def is_confirmed(self: Any) -> bool:
+        is_paused = self.clock() - self._ticked_at > self._late_s
+        is_checked = self.node.confirmed_round >= getattr(self, "round_after_pause", 0)
+        return self.is_leader and not is_paused and is_checked
+
+    stack = ExitStack()
+    stack.enter_context(patch.object(Member, "_count_late_heartbeats", check_pause))
+    stack.enter_context(patch.object(Member, "is_confirmed_leader", property(is_confirmed)))
+    return stack
+
+
+def promote_without_longer_leases() -> Any:
+    """A new leader gives each lease only its TTL, although the former one may still renew it."""
+    return patch.object(Member, "lease_extension_s", 0.0)
 
 
 def read_without_quorum() -> Any:
@@ -285,7 +368,11 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
         keep_conflicting_tail,
         forget_hard_state,
         propose_twice,
-        elect_early_without_longer_leases,
+        propose_again_as_new_request,
+        repeat_post_on_closed_connection,
+        confirm_reads_by_their_context,
+        renew_until_stepping_down,
+        promote_without_longer_leases,
         read_without_quorum,
         read_before_applied,
         apply_out_of_order,
@@ -305,14 +392,7 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
 
 
 # Bugs that few seeds find: a seed that does. The search starts there, to be quick.
-FIRST_SEEDS = {
-    "commit_old_term_by_counting": 5,
-    "elect_early_without_longer_leases": 28,
-    "flush_half_an_entry": 18,
-    "forward_revocations": 132,
-    "read_before_applied": 5,
-    "skip_term_check": 34,
-}
+FIRST_SEEDS = {}
 
 
 def seeds_until_found(name: str, seeds_max: int = SEEDS_MAX, turns: int = TURNS) -> tuple[int, str]:

@@ -27,10 +27,12 @@ EVENTS = frozenset(
     {
         "auth change",
         "backup: restore",
+        "bytes after a reset",
         "compaction",
         "crash during a large entry",
         "defragmentation",
         "frozen member",
+        "half-open connection",
         "hash",
         "large delete_range",
         "large lease_revoke",
@@ -43,9 +45,12 @@ EVENTS = frozenset(
         "member removed",
         "permission denied",
         "read during a large entry",
+        "reset in a write",
         "self-maintenance: clear_alarm",
         "self-maintenance: compact",
         "self-maintenance: defragment",
+        "snapshot",
+        "starved member",
         "write with permission",
     }
 )

@@ -1,4 +1,4 @@
-"""The simulated clock, disk, backend and network behave like the real ones, also when they fail."""
+"""The simulated clock, disk and backend behave like the real ones, also when they fail."""
 
 from __future__ import annotations
 
@@ -11,11 +11,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.backend import Backend, Bucket
-from etcdpy.raft.messages import Message, MessageType
 from etcdpy.testing.simulation.backend import Database, MemoryBackend
 from etcdpy.testing.simulation.clock import SimClock
 from etcdpy.testing.simulation.disk import SECTOR_BYTES, PowerLost, SimDisk
-from etcdpy.testing.simulation.network import SimNetwork
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 
@@ -216,52 +214,3 @@ def test_a_flush_contains_only_earlier_writes() -> None:
     assert (database.index, done, sorted(database.buckets[Bucket.LEASE])) == (1, [1], [b"1"])
     queue.pop(0)()
     assert (database.index, done, sorted(database.buckets[Bucket.LEASE])) == (2, [1, 2], [b"1", b"2"])
-
-
-# The network.
-
-
-def network_and_arrivals() -> tuple[SimClock, SimNetwork, list[Message]]:
-    clock = SimClock()
-    network = SimNetwork(clock, random.Random(1))
-    arrived: list[Message] = []
-    network.deliver = arrived.append
-    network.lost = lambda sender, receiver: None
-    return clock, network, arrived
-
-
-def run_all(clock: SimClock) -> None:
-    while len(clock):
-        handler, argument = clock.next()
-        handler(argument)
-
-
-def test_a_connection_can_be_cut_in_one_direction() -> None:
-    clock, network, arrived = network_and_arrivals()
-    network.cut([(1, 2)])
-    network.send(1, Message(MessageType.HEARTBEAT, to=2, from_=1, term=1))
-    network.send(2, Message(MessageType.HEARTBEAT_RESP, to=1, from_=2, term=1))
-    run_all(clock)
-    assert [message.type for message in arrived] == [MessageType.HEARTBEAT_RESP]
-
-
-def test_messages_are_duplicated_except_proposals() -> None:
-    clock, network, arrived = network_and_arrivals()
-    network.repeat = 1.0
-    network.send(1, Message(MessageType.PROP, to=2, from_=1))
-    network.send(1, Message(MessageType.HEARTBEAT, to=2, from_=1, term=1))
-    run_all(clock)
-    kinds = [message.type for message in arrived]
-    assert kinds.count(MessageType.PROP) == 1
-    assert kinds.count(MessageType.HEARTBEAT) == 2
-
-
-def test_delays_change_the_order_of_messages() -> None:
-    clock, network, arrived = network_and_arrivals()
-    network.jitter_s = 0.1
-    for index in range(50):
-        network.send(1, Message(MessageType.HEARTBEAT, to=2, from_=1, term=1, index=index))
-    run_all(clock)
-    order = [message.index for message in arrived]
-    assert sorted(order) == list(range(50))
-    assert order != sorted(order)

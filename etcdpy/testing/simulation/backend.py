@@ -6,7 +6,7 @@ with the consistent index: completely, or not at all.
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, insort
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 from zlib import crc32
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     Row = tuple[bytes, bytes]
     Change = tuple[int, bytes, bytes | None]
     # The rows of all buckets, their keys in order, the changes that are not flushed, and the digest.
-    _View = tuple[list[dict[bytes, bytes]], list[list[bytes] | None], list[Change], int]
+    _View = tuple[list[dict[bytes, bytes]], list[list[bytes]], list[Change], int]
 
 # Buckets whose rows depend only on the applied entries. Those of META, INDEX, LINKS and COUNTS also
 # depend on the progress of this member's compaction.
@@ -131,7 +131,7 @@ class MemoryBackend:
         self._on_record = on_record
         self._interval_s = batch_interval_s
         self._buckets: list[dict[bytes, bytes]] = [dict(bucket) for bucket in database.buckets]
-        self._ordered: list[list[bytes] | None] = [None for _ in Bucket]
+        self._ordered = [sorted(bucket) for bucket in self._buckets]
         self._changes: list[Change] = []
         self._frozen: tuple[list[Change], int, int, int] | None = None
         self._waiting: list[Done] = []
@@ -161,7 +161,7 @@ class MemoryBackend:
             self.digest = crc32(value, crc32(key, self.digest ^ bucket))
         values = self._buckets[bucket]
         if key not in values:
-            self._ordered[bucket] = None
+            insort(self._ordered[bucket], key)
         values[key] = value
         self._changes.append((bucket, key, value))
 
@@ -169,7 +169,7 @@ class MemoryBackend:
         if bucket in _REMOVALS_COUNT:
             self.digest = crc32(key, self.digest ^ bucket ^ 0x8000)
         if self._buckets[bucket].pop(key, None) is not None:
-            self._ordered[bucket] = None
+            del self._ordered[bucket][bisect_left(self._ordered[bucket], key)]
         self._changes.append((bucket, key, None))
 
     def items(self, bucket: int, start: bytes = b"", end: bytes | None = None) -> Iterator[Row]:
@@ -190,7 +190,9 @@ class MemoryBackend:
     def page(
         self, bucket: int, start: bytes, end: bytes | None, rows_max: int
     ) -> tuple[list[Row], bytes | None]:
-        rows = next(self.pieces(bucket, start, end, rows_max), [])
+        values = self._buckets[bucket]
+        rows = [(key, values[key]) for key in self._keys(bucket, start, end)[:rows_max]]
+        self.touched_rows += len(rows)
         return rows, rows[-1][0] + AFTER if len(rows) == rows_max else None
 
     def value_page(
@@ -209,8 +211,6 @@ class MemoryBackend:
 
     def _keys(self, bucket: int, start: bytes, end: bytes | None) -> list[bytes]:
         ordered = self._ordered[bucket]
-        if ordered is None:
-            ordered = self._ordered[bucket] = sorted(self._buckets[bucket])
         low = bisect_left(ordered, start) if start else 0
         return ordered[low : None if end is None else bisect_left(ordered, end, low)]
 
@@ -222,7 +222,7 @@ class MemoryBackend:
     def begin_staging(self) -> None:
         assert self._hidden is None, "writes are staged already"
         assert not self._changes, "the backend has to be flushed before writes are staged"
-        self._hidden = [dict(bucket) for bucket in self._buckets], list(self._ordered), [], self.digest
+        self._hidden = list(map(dict, self._buckets)), list(map(list, self._ordered)), [], self.digest
 
     def switch_view(self) -> None:
         assert self._hidden is not None, "no writes are staged"

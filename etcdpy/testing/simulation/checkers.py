@@ -7,7 +7,9 @@ first be violated, so that the report contains the event that caused it:
 - log matching: when an entry is first returned to be saved;
 - leader completeness: when a member becomes leader;
 - state machine safety: when an entry is returned to be applied; by then a quorum must have it on disk;
-- synced data survives a crash: when a member restarts.
+- synced data survives a crash: when a member restarts;
+- no request is in the log twice, whatever its effect: when its second copy is returned to be applied;
+- a read index covers all that was committed when it was requested: when it is returned.
 
 The others concern the stores: each revision has the same records on all members, and two members at the same
 applied index have written the same.
@@ -73,6 +75,8 @@ class RaftChecker:
         self._votes: dict[tuple[int, int], int] = {}
         self._entries: dict[tuple[int, int], tuple[Entry, int | None]] = {}
         self._requests: set[bytes] = set()
+        self._history_id = 0
+        self._read_floors: dict[bytes, int] = {}
         # An upper bound of the term in which each entry was committed.
         self._commit_terms = [0] * len(self.committed)
 
@@ -89,8 +93,15 @@ class RaftChecker:
         if known != candidate:
             raise Violation(f"{voter:x} votes for {candidate:x} in term {term}, after {known:x}")
 
+    def read_requested(self, context: bytes) -> None:
+        """Record that a member asks raft for a read index."""
+        self._read_floors[context] = len(self.committed) - 1
+
     def ready(self, node: RawNode, ready: Ready) -> None:
-        """Check what a member is about to save and to apply."""
+        """Check what a member is about to save, to apply and to read."""
+        for read in ready.read_states:
+            if read.index < (floor := self._read_floors[read.context]):
+                raise Violation(f"{node.id:x} gets read index {read.index}, requested after {floor}")
         for entry in ready.entries:
             self._check_matching(node, entry)
         for entry in ready.committed_entries:
@@ -137,6 +148,12 @@ class RaftChecker:
         new = frozenset(voters)
         if index > known_index and new != known:
             self._configurations.append((index, new))
+
+    def check_history_id(self, member_id: int, history_id: int) -> None:
+        """Check that all members that know a history id know the same one."""
+        self._history_id = self._history_id or history_id
+        if history_id not in (0, self._history_id):
+            raise Violation(f"{member_id:x} has history id {history_id:x}, another {self._history_id:x}")
 
     def check_leader(self, node: RawNode) -> None:
         """Check a member that leads."""

@@ -70,6 +70,18 @@ class History:
             raise Violation(f"{call} was acknowledged at revision {revision}, which is {stored}")
         self.record_revision(call.key, revision)
 
+    def check_written_once(self) -> None:
+        """Check that no call has written its value at two revisions, whatever its client has learnt."""
+        keys = {call.key for call in self.calls}
+        revisions: dict[bytes, int] = {}
+        for kv in map(KeyValue.FromString, self._stores.records.values()):
+            if (
+                kv.key in keys
+                and kv.value
+                and revisions.setdefault(kv.value, kv.mod_revision) != kv.mod_revision
+            ):
+                raise Violation(f"{kv} was already written at revision {revisions[kv.value]}")
+
 
 @dataclass(frozen=True, slots=True)
 class Workload:

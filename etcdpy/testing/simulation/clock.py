@@ -20,6 +20,7 @@ class SimClock:
         self.now = 0.0
         self._events: list[tuple[float, int, Callable[[Any], None], Any]] = []
         self._count = 0
+        self._cancelled: set[int] = set()
 
     def __len__(self) -> int:
         return len(self._events)
@@ -28,12 +29,21 @@ class SimClock:
         """Return the current time."""
         return self.now
 
-    def later(self, delay_s: float, handler: Callable[[Any], None], argument: Any = None) -> None:
-        """Call `handler(argument)` after a delay."""
+    def later(self, delay_s: float, handler: Callable[[Any], None], argument: Any = None) -> int:
+        """Call `handler(argument)` after a delay. Return the number of the event."""
         self._count += 1
         heappush(self._events, (self.now + delay_s, self._count, handler, argument))
+        return self._count
+
+    def cancel(self, number: int) -> None:
+        """Skip an event that has not happened yet."""
+        self._cancelled.add(number)
 
     def next(self) -> tuple[Callable[[Any], None], Any]:
         """Advance to the next event and return it."""
-        self.now, _, handler, argument = heappop(self._events)
-        return handler, argument
+        while True:
+            when, number, handler, argument = heappop(self._events)
+            if number not in self._cancelled:
+                self.now = when
+                return handler, argument
+            self._cancelled.remove(number)

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from etcdpy.lease import LeaseNotFound
 from etcdpy.lease.lessor import NEVER
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.proposals import Result
 from etcdpy.testing.simulation.checkers import Violation
 from etcdpy.testing.simulation.machine import STEP_S_MAX
-from etcdpy.testing.simulation.peers import CALL_DELAY_S_MAX, CALL_TIMEOUT_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -36,25 +36,21 @@ class LeaseClient:
 
     Args:
         choose_process: returns a running member, or None.
-        election_s: the election timeout of the members.
-        is_exact: whether no lease may end before the time that was promised.
+        stays_at_leader: renew at the leader of the grant for as long as it leads, which is the worst case for
+            its successor.
     """
 
     def __init__(
         self,
         world: World,
         choose_process: Callable[[], Process | None],
-        election_s: float,
         *,
-        is_exact: bool = False,
+        stays_at_leader: bool = False,
     ) -> None:
         self._world = world
         self._clock = world.clock
         self._rng = world.rng
         self._choose_process = choose_process
-        # How much earlier than promised a lease may end. A leader that has lost its quorum renews leases
-        # until it notices. After a transfer, a restart or slow messages, its successor adds less than that.
-        self._early_s = 0.0 if is_exact else 2 * election_s
         self._ttl_s = 1
         self._lease_id = 0
         self._granted_index = 0
@@ -65,7 +61,7 @@ class LeaseClient:
         self._renewals: dict[float, float] = {}
         """Renewals in progress: send time and timeout."""
         self._is_kept = False
-        self._is_exact = is_exact
+        self._stays_at_leader = stays_at_leader
         self._renews_at: Process | None = None
         self._revoked_before: dict[int, int] = {}
         """By member: how many leases it had revoked when this one was last seen before its end."""
@@ -76,7 +72,8 @@ class LeaseClient:
         if self._granted_index:
             self._check()
         process = self._choose_process()
-        is_deposed = self._renews_at is not None and not self._renews_at.member.is_leader
+        leader = self._renews_at
+        is_deposed = leader is not None and not (leader.alive and leader.member.is_leader)
         if self.stopped or is_deposed or self._rng.random() < LEAVES:
             self._is_kept = False
         if process is not None and self._granted_index:
@@ -101,8 +98,7 @@ class LeaseClient:
                 self._touched_at = 0.0
                 self._renewals.clear()
                 self._is_kept = True
-                # The worst case for a new leader: the client renews at the old one for as long as it can.
-                leader = self._world.machines.get(member.leader_id) if self._is_exact else None
+                leader = self._world.machines.get(member.leader_id) if self._stays_at_leader else None
                 self._renews_at = None if leader is None else leader.process
                 self._attach(process)
 
@@ -121,10 +117,13 @@ class LeaseClient:
         """Renew the lease in the same way as the stream of renewals in `rpc.services.lease`."""
         lease_id, sent_at = self._lease_id, self._clock.now
         # A former leader waits for its quorum first, and then for the next leader.
-        waits_s = 2 * process.member.request_timeout_s + CALL_TIMEOUT_S
+        waits_s = 2 * process.member.request_timeout_s
         self._renewals[sent_at] = sent_at + waits_s
 
         def done(result: Result) -> None:
+            is_promised = self._lease_id == lease_id and self._clock.now < self._promised_until
+            if isinstance(result.error, LeaseNotFound) and is_promised:
+                raise Violation(f"{process.machine.name} does not find lease {lease_id:x} before its time")
             # After an error it is not known whether a leader has renewed the lease, or will.
             if isinstance(result.response, pb.LeaseKeepAliveResponse) and self._lease_id == lease_id:
                 self._renewals.pop(sent_at, None)
@@ -150,14 +149,15 @@ class LeaseClient:
             lease = lessor.lookup(self._lease_id)
             if lease is None:
                 left_s = self._promised_until - self._clock.now
-                if left_s > self._early_s:
+                if left_s > 0:
                     raise Violation(f"lease {self._lease_id:x} was revoked {left_s:.1f} s before its time")
                 self._world.events["lease expired"] += 1
                 self._granted_index = 0
                 return
             if lease.remaining_ttl:
                 self._world.events["lease checkpoint"] += 1
-            if machine.paused_until <= self._clock.now and process.member.is_confirmed_leader:
+            is_running = machine.cpu.paused_until <= self._clock.now
+            if is_running and process.member.is_leader and process.member.quorum_contact.is_recent():
                 self._check_leader(process)
 
     def _check_leader(self, process: Process) -> None:
@@ -167,7 +167,7 @@ class LeaseClient:
             return
         left_s = self._promised_until - lease.expires_at
         is_latest = process.node.term == max(self._world.raft_checker.leader_by_term)
-        if self._is_exact and is_latest and left_s > 0:
+        if self._renews_at is not None and is_latest and left_s > 0:
             raise Violation(f"{lease} expires {left_s:.1f} s before its time")
         for sent_at, until in list(self._renewals.items()):
             if until < now:  # no response can arrive any more
@@ -176,20 +176,19 @@ class LeaseClient:
         if self._touched_at and not self._renewals:
             # The leader has processed by now what arrived while it waited for its disk. A paused member has
             # forwarded its renewals since, even if another member had responded to the client.
-            paused_until = max(machine.paused_until for machine in self._world.machines.values())
+            paused_until = max(machine.cpu.paused_until for machine in self._world.machines.values())
             waited_until = max(paused_until, process.stalled_until)
-            touched_at = max(
-                self._touched_at, process.primary_since, waited_until, process.peers.answered_late_at
-            )
+            forwarded_at = process.peer_api.renewed_at.get(self._lease_id, 0.0)
+            touched_at = max(self._touched_at, process.primary_since, waited_until, forwarded_at)
             # Stalls extend a lease by less than its TTL, or by the longest one.
             stalled_s = min(lessor.stalls.mark(now), max(lease.ttl, waited_until - process.primary_since))
             late_s = lease.expires_at - touched_at - lease.ttl - stalled_s
-            if late_s > process.member.lease_extension_s + CALL_DELAY_S_MAX + END_S:
+            if late_s > process.member.lease_extension_s + END_S:
                 raise Violation(f"{lease} expires {late_s:.1f} s too late")
         # A renewal soon after an election can shorten the lease; this takes effect at the end of the longer
         # time.
         waited_s = (
-            now - max(lease.expires_at, process.machine.paused_until) - process.member.lease_extension_s
+            now - max(lease.expires_at, process.machine.cpu.paused_until) - process.member.lease_extension_s
         )
         member, revoked = process.member, lessor.metrics.revoked
         if waited_s <= 0:

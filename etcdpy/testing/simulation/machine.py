@@ -1,27 +1,30 @@
 """Simulated machine that runs a complete member, which can crash and restart at any time.
 
-`server.runtime` assembles the member as in production. Only the machine and the peers are simulated:
-`Process` is the event loop, the threads and the speed of the disk, `SimDisk` and `Database` hold the files
-(instead of an LMDB file, for speed), and `SimPeers` represents the other members. `Machine` survives a crash;
+`server.runtime` and `peer.port` assemble the member as in production. Only the machine is simulated:
+`SimLoop` is its event loop, `Host` its network interface, `Process` its threads and the speed of its disk.
+`SimDisk` and `Database` hold the files (instead of an LMDB file, for speed). `Machine` survives a crash;
 `Process` lasts from a start to a crash.
 """
 
 from __future__ import annotations
 
 import string
-from collections import Counter, deque
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from collections import deque
+from dataclasses import replace
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from etcdpy import wal
 from etcdpy.auth.tokens import PREFIX_LETTERS, SimpleTokens
 from etcdpy.backend import Bucket
 from etcdpy.cluster.bootstrap import initial_conf_changes
+from etcdpy.cluster.urls import parse_urls
 from etcdpy.logs.logger import Logger
+from etcdpy.peer.port import PeerPort
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import Entry, EntryType
+from etcdpy.raft.raw_node import RawNode
 from etcdpy.server.errors import PermanentlyRemoved
 from etcdpy.server.member import Member
-from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.platform import Limits, MemberLoop, Platform
 from etcdpy.server.runtime import Runtime
 from etcdpy.server.scheduler import ROWS_MAX, Scheduler
@@ -29,7 +32,8 @@ from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
 from etcdpy.testing.simulation.backend import Database, MemoryBackend
 from etcdpy.testing.simulation.checkers import MemberView, Violation
 from etcdpy.testing.simulation.disk import PowerLost, SimDisk
-from etcdpy.testing.simulation.peers import SimPeers
+from etcdpy.testing.simulation.loop import Cpu, SimLoop
+from etcdpy.testing.simulation.peers import Sender, SimLocalMember
 from etcdpy.v2.extension import V2Extension
 
 if TYPE_CHECKING:
@@ -42,7 +46,8 @@ if TYPE_CHECKING:
     from etcdpy.backend.volume import Volume
     from etcdpy.cluster.bootstrap import Cluster
     from etcdpy.config.settings import Config
-    from etcdpy.raft.messages import Message, Ready
+    from etcdpy.http1.server import HttpServer
+    from etcdpy.raft.messages import Ready
     from etcdpy.server.space.actions import Action
     from etcdpy.testing.simulation.checkers import RaftChecker, StoreChecker
     from etcdpy.testing.simulation.clock import SimClock
@@ -58,8 +63,6 @@ EPOCH_S = 1_700_000_000
 TOKEN_TTL_S = 300.0
 # Saves that take longer delay clients.
 STALL_S = 0.2
-# A process that continues after a pause has read all its input within this time.
-WAKING_S = 0.01
 # One turn may touch so many times the rows of a step: a step scans rows before it writes them, and a small
 # entry is never interrupted.
 TURN_STEPS_MAX = 8
@@ -114,7 +117,7 @@ class World:
         self.trace = trace
         self.log = Logger.silent()
         self.machines: dict[int, Machine] = {}
-        self.events: Counter[str] = Counter()
+        self.events = network.events
         self.limits = Limits(SEGMENT_BYTES, checkpoint_interval_s=CHECKPOINT_INTERVAL_S)
         self.rows_max = ROWS_MAX
         """The rows of one step. If they are fewer than in production, each step takes simulated time."""
@@ -141,12 +144,16 @@ class CheckedMember(Member):
         backend.touched_rows = 0
         lessor = self.state.lessor
         lessor.visited = 0
-        super().run(callback)
-        rows_max = TURN_STEPS_MAX * self.scheduler.rows_max
-        if backend.touched_rows > rows_max:
-            raise Violation(f"one turn has touched {backend.touched_rows} rows, more than {rows_max}")
-        if lessor.visited > rows_max:
-            raise Violation(f"one turn has visited {lessor.visited} items of leases, more than {rows_max}")
+        try:
+            super().run(callback)
+            rows_max = TURN_STEPS_MAX * self.scheduler.rows_max
+            if backend.touched_rows > rows_max:
+                raise Violation(f"one turn has touched {backend.touched_rows} rows, more than {rows_max}")
+            if lessor.visited > rows_max:
+                raise Violation(f"one turn has visited {lessor.visited} items of leases, over {rows_max}")
+        except Exception as error:
+            self.process.loop.fail(error)  # the peer port would only close the connection
+            raise
 
     def apply(self, ready: Ready) -> None:
         index = self.applied_index
@@ -159,6 +166,7 @@ class CheckedMember(Member):
 
     def _check_applied(self, *, is_changed: bool) -> None:
         self.process.record_lessor_role()
+        self.process.world.raft_checker.check_history_id(self.member_id, self.history.id)
         if is_changed and not self.node.has_unsaved_snapshot:
             self.process.check_store()
             self.process.world.raft_checker.configured(self.applied_index, self.node.conf_state.voters)
@@ -177,7 +185,10 @@ class Machine:
 
     def __init__(self, world: World, config: Config, cluster: Cluster, speed: DiskSpeed) -> None:
         self.world = world
-        self.config = config
+        urls = parse_urls(cluster.local.peer_urls)
+        self.config = replace(config, listen_peer_urls=urls, initial_advertise_peer_urls=urls)
+        self.host = world.network.add_host(cluster.local.id, urls[0].host)
+        self.cpu = Cpu()
         self.cluster = cluster
         self.speed = speed
         self.id = cluster.local.id
@@ -188,7 +199,6 @@ class Machine:
         self.received: dict[int, Database] = {}
         """Databases received with snapshots, by index; stored before the member handles the message."""
         self.process: Process | None = None
-        self.paused_until = 0.0
         self.give_up: Callable[[], None] = lambda: None
         """Called when the member has stopped because of an error."""
         self.removed: Callable[[], None] = lambda: None
@@ -196,6 +206,8 @@ class Machine:
         self.during_save: Callable[[], None] | None = None
         """Called once during the next save, to inject a fault at that moment."""
         self.starts = 0
+        self.suspended_s = 0.0
+        """Time that only the boot clock has counted."""
         self.volumes: dict[str, Volume] = {}
         """What the member finds out about the volumes of `snap` and `wal`. They do not limit the disk."""
 
@@ -203,13 +215,19 @@ class Machine:
         """Start a new process from the data on disk."""
         assert self.process is None, f"{self.name} runs already"
         self.starts += 1
+        self.host.has_power = True
         self.process = process = Process(self)
         return process
 
-    def crash(self) -> None:
-        """Simulate a power failure: running writes may be complete or not, unsynced sectors may be lost."""
+    def crash(self, *, is_silent: bool = False) -> None:
+        """Simulate a power failure: running writes may be complete or not, unsynced sectors may be lost.
+
+        Args:
+            is_silent: the peers get no notice. Otherwise connections are closed and refused, as after a kill.
+        """
         process, self.process = self.process, None
         assert process is not None, f"{self.name} does not run"
+        self.host.end_process(has_power=not is_silent)
         process.die()
         self.disk = self.disk.after_crash(self.world.rng)
 
@@ -261,7 +279,7 @@ class SimTokens(SimpleTokens):
 
 
 class Process:
-    """A running member, with the simulated event loop, worker threads and log writer that it uses."""
+    """A running member, with its peer port and the simulated worker threads and log writer that it uses."""
 
     backend: MemoryBackend
 
@@ -269,19 +287,20 @@ class Process:
         self.machine = machine
         self.world = world = machine.world
         self.started_at = world.clock.now
-        self.alive = True
         self.covered_index = 0
         self.primary_since: float | None = None
         """The time since which this member measures the TTLs of leases."""
         self.stalled_until = 0.0
         """The end of the last slow save, which has also delayed clients."""
-        self._soon: list[tuple[Callable[..., object], tuple[Any, ...]]] = []
-        self._is_late = False
         self._is_log_lost = False
         self.unsaved: Ready | None = None
         """Raft output that the next submitted job makes durable."""
         self._jobs: deque[tuple[Callable[[], None], Callable[[Exception | None], None]]] = deque()
-        self._loop = MemberLoop(cast("asyncio.AbstractEventLoop", self))
+        self.loop = SimLoop(world.clock, world.rng, machine.cpu, machine.host, lambda: world.delayed_share)
+        self.call_later = self.loop.call_later
+        self.run_pending = self.loop.run_event
+        """Runs the callbacks that a call from outside of the event loop has added, and checks the member."""
+        self._loop = MemberLoop(cast("asyncio.AbstractEventLoop", self.loop))
         self.platform = platform = Platform(
             loop=self._loop,
             clock=world.clock.time,
@@ -296,22 +315,46 @@ class Process:
             limits=world.limits,
             extension=V2Extension,
             volume_of=lambda directory: machine.volumes.get(directory.name),
+            boot_clock=lambda: world.clock.now + machine.suspended_s,
         )
         self.runtime = runtime = Runtime(machine.config, world.log, machine.cluster, platform, CheckedMember)
         self.member = runtime.member
         cast("CheckedMember", self.member).process = self
         self.node = self.member.node
+        self.node.read_index = self._read_index  # type: ignore[method-assign]
         world.raft_checker.restarted(self.node)
-        self.view = MemberView(world.raft_checker, self.node)
+        self.loop.after_event = MemberView(world.raft_checker, self.node).check_progress
         self.member.on_failure = self._failed
-        self.peer_api = PeerApi(self.member, runtime.hashing)
-        self.peers = SimPeers(self)
-        runtime.connect(self, self.peers, self.peers, self.peers)
-        self.api = self.peer_api.api = runtime.api
+        self.peer_api = SimLocalMember(self)
+        self.run_pending(self._open_peer_port)
         self.member.background.space.actions.on_action = self._count_action
         self.raft_loop = runtime.raft_loop
         world.on_start(self)
         self.raft_loop.wake()
+
+    def _open_peer_port(self) -> None:
+        machine, runtime = self.machine, self.runtime
+        self.peers = peers = PeerPort(self.peer_api, self.member, self.world.log)
+        runtime.connect(self, Sender(self), peers.transport, peers.calls)
+        self.api = self.peer_api.api = runtime.api
+
+        async def start() -> None:
+            await peers.bind(machine.config.listen_peer_urls)
+            await peers.start(machine.cluster.others if machine.starts == 1 else ())
+
+        self.loop.create_task(start())
+        self.loop.run_soon()
+        assert machine.host.listener is not None, "the peer port is not open"
+        cast("HttpServer", machine.host.listener[1]).report = self.loop.fail
+
+    @property
+    def alive(self) -> bool:
+        """Whether the process has not crashed."""
+        return self.loop.is_alive
+
+    def _read_index(self, context: bytes) -> None:
+        self.world.raft_checker.read_requested(context)
+        RawNode.read_index(self.node, context)
 
     def _count_action(self, action: Action) -> None:
         self.world.events[f"self-maintenance: {action.name.lower()}"] += 1
@@ -326,10 +369,9 @@ class Process:
         """Write a batch of the database after a random time."""
 
         def committed(_: object) -> None:
-            if self.alive and not self.maybe_postpone(committed):
-                self.member.run(commit)
+            if self.alive and not self.loop.maybe_postpone(committed):
+                self.loop.run_event(self.member.run, commit)
                 self.world.store_checker.flushed(self.machine.id, self.machine.database)
-                self.run_pending()
 
         self.world.clock.later(0.002 + 0.05 * self.world.rng.random(), committed)
 
@@ -353,14 +395,13 @@ class Process:
         return False
 
     def _job_done(self, delay: float) -> None:
-        if self.alive and not self.maybe_postpone(self._job_done, delay):
+        if self.alive and not self.loop.maybe_postpone(self._job_done, delay):
             if delay > STALL_S:
                 self.stalled_until = self.world.clock.now
             # Jobs run in the order of their submission.
             job, done = self._jobs.popleft()
             error = self._run_job(job)
-            self.member.run(lambda: done(error))
-            self.run_pending()
+            self.loop.run_event(self.member.run, lambda: done(error))
 
     def _run_job(self, job: Callable[[], None]) -> Exception | None:
         try:
@@ -387,82 +428,18 @@ class Process:
 
         return run_and_record
 
-    # Messages.
-
-    def step(self, message: Message) -> None:
-        """Handle a message from another member."""
-        self.peer_api.step(message)
-        self.run_pending()
-
-    def receive_snapshot(self, message: Message, database: Database) -> None:
-        """Store the database, then handle the message."""
-        assert message.snapshot is not None, message
-        if self.member.state.applier.is_busy:
-            self.world.events["snapshot during a large entry"] += 1
-        self.machine.received[message.snapshot.index] = database
-        self.step(message)
-
-    # The event loop and its threads.
-
-    def call_soon(self, callback: Callable[..., object], *arguments: Any) -> None:
-        """Call after the current event has been handled."""
-        self._soon.append((callback, arguments))
+    # Steps of long work, and threads.
 
     def _call_step(self, callback: Callable[[], None]) -> None:
         if self.world.rows_max < ROWS_MAX:
             self.call_later(STEP_S_MAX * self.world.rng.random(), callback)
         else:
-            self.call_soon(callback)
-
-    def call_later(self, delay_s: float, callback: Callable[..., object], *arguments: Any) -> None:
-        """Call after a delay; if the process is paused then, when it continues."""
-        self.world.clock.later(delay_s, self._on_timer, (callback, arguments))
+            self.loop.call_soon(callback)
 
     def run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
         """Run a job of a worker thread immediately, and report its result a little later."""
         result = job()
         self._loop.call_later(0.01 * self.world.rng.random(), lambda: done(result, None))
-
-    def maybe_postpone(
-        self, handler: Callable[[Any], None], argument: Any = None, *, is_timer: bool = False
-    ) -> bool:
-        """If the process is paused, call `handler(argument)` when it continues, and return True.
-
-        Timers run first then. The order of all other input is random.
-        """
-        left_s = self.machine.paused_until - self.world.clock.now
-        if left_s > 0:
-            order_s = 0.0 if is_timer else WAKING_S * self.world.rng.random()
-            self.world.clock.later(left_s + order_s, handler, argument)
-        return left_s > 0
-
-    def _on_timer(self, call: tuple[Callable[..., object], tuple[Any, ...]]) -> None:
-        if self.alive and not self.maybe_postpone(self._on_timer, call, is_timer=True):
-            callback, arguments = call
-            callback(*arguments)
-            self.run_pending()
-
-    def run_pending(self) -> None:
-        """Run the pending callbacks after an event, now or a little later, and check the member."""
-        if self._soon and not self._is_late:
-            if self.world.rng.random() < self.world.delayed_share:
-                self._is_late = True
-                self.world.clock.later(0.03 * self.world.rng.random(), self._run_late)
-            else:
-                self._run_soon()
-        self.view.check_progress()
-
-    def _run_late(self, _: object) -> None:
-        if self.alive and not self.maybe_postpone(self._run_late):
-            self._is_late = False
-            self._run_soon()
-            self.view.check_progress()
-
-    def _run_soon(self) -> None:
-        while self._soon:
-            calls, self._soon = self._soon, []
-            for callback, arguments in calls:
-                callback(*arguments)
 
     # Stopping.
 
@@ -477,7 +454,7 @@ class Process:
 
     def die(self) -> None:
         """Leave the disk and the database in the state after a crash."""
-        self.alive = False
+        self.loop.close()
         if self.member.state.applier.is_busy:
             self.world.events["crash during a large entry"] += 1
         rng, disk = self.world.rng, self.machine.disk

@@ -1,7 +1,7 @@
 """Simulates a cluster with its clients and random faults, reproducibly from one seed.
 
-A *turn* is one event: a message arrives, a tick, a finished disk write or timer, a client's call, a fault.
-Each seed first chooses the conditions of its run (message loss, delays, how often faults happen), because a
+A *turn* is one event: bytes arrive, a tick, a finished disk write or timer, a client's call, a fault.
+Each seed first chooses the conditions of its run (resets, delays, how often faults happen), because a
 run with a mixture of everything would find only some bugs. After the last turn all faults are healed. The
 cluster must then become stable: one leader, the same log and store on all members, and every acknowledged
 write in them.
@@ -10,7 +10,7 @@ write in them.
 from __future__ import annotations
 
 import random
-from collections import deque
+from collections import Counter, deque
 from dataclasses import replace
 from functools import partial
 from itertools import islice
@@ -33,7 +33,7 @@ from etcdpy.testing.simulation.clock import SimClock
 from etcdpy.testing.simulation.leases import LeaseClient
 from etcdpy.testing.simulation.linearizability import check_history
 from etcdpy.testing.simulation.machine import DiskSpeed, Machine, Process, World, founding_entries
-from etcdpy.testing.simulation.network import SimNetwork
+from etcdpy.testing.simulation.network import LATE_S_MAX, Cut, SimNetwork
 from etcdpy.testing.simulation.operators import AuthOperator, HistoryOperator, MembershipOperator, Operator
 from etcdpy.testing.simulation.watchers import WatchClient
 
@@ -42,7 +42,6 @@ if TYPE_CHECKING:
 
     from etcdpy.proto import rpc_pb2 as pb
     from etcdpy.server.member import Member as RunningMember
-    from etcdpy.testing.simulation.backend import Database
 
 TRACE_EVENTS = 60
 HEARTBEAT_MS = 100
@@ -57,6 +56,12 @@ QUOTA_SEEDS = 5
 MAINTENANCE_TIME_SCALE = 0.05
 # One of so many seeds has a continuous backup.
 BACKUP_SEEDS = 11
+# Share of the crashes that leave the connections of the other members half open.
+SILENT_CRASHES = 0.15
+# Before some resets, the connections to the member stall one after the other within this time.
+CONGESTION_S = 0.5
+# The clients soon all wait for responses then, so this many reads are added.
+CONGESTION_READS = 40
 
 
 class Failed(Exception):
@@ -82,7 +87,7 @@ class Simulator:
         self.crashes = 0
         self.rng = rng = random.Random(seed * 16 + members)
         self.clock = SimClock()
-        self.network = SimNetwork(self.clock, rng)
+        self.network = SimNetwork(self.clock, rng, Counter())
         self._trace: deque[tuple[Any, ...]] = deque(maxlen=TRACE_EVENTS)
         urls = {f"m{number}": (f"http://10.0.0.{number}:2380",) for number in range(1, members + 1)}
         clusters = [new_cluster(urls, "sim", name) for name in urls]
@@ -100,10 +105,6 @@ class Simulator:
         self.machines = self.world.machines
         for cluster in clusters:
             self._make_machine(cluster, self._config(cluster.local.name))
-        self.network.deliver = self._deliver
-        self.network.lost = self._lost
-        self.network.snapshot_arrived = self._snapshot_arrived
-        self.network.snapshot_reported = self._snapshot_reported
         self.history = History(self.store_checker)
         keys = [b"k%d" % number for number in range(rng.randrange(1, 5))]
         workload = Workload(keys, self._pause_s, self._timeout_s, rng.choice((0.2, 0.4, 0.8)))
@@ -118,10 +119,9 @@ class Simulator:
         ]
         choose = partial(self._choose_process, 0)
         self.groups = [GroupClient(self.world, choose, self._pause_s) for _ in range(rng.choice((0, 1, 2)))]
-        election_s = self._election_ms / 1000
         self.lease_clients = [
-            LeaseClient(self.world, choose, election_s, is_exact=self._only_resets)
-            for _ in range(LEASE_CLIENTS)
+            LeaseClient(self.world, choose, stays_at_leader=number % 2 == 0)
+            for number in range(LEASE_CLIENTS)
         ]
         # With a small quota, the operator leaves most of the work to the members.
         self.history_operator = HistoryOperator(
@@ -142,16 +142,17 @@ class Simulator:
 
     def _choose_conditions(self) -> None:
         rng, network = self.rng, self.network
-        network.loss = rng.choice((0.0, 0.0, 0.01, 0.05, 0.2))
+        network.loss = rng.choice((0.0, 0.0, 0.005, 0.02))
+        network.resets = rng.choice((0.0, 0.0, 0.003, 0.02, 0.1))
+        network.half_open = rng.choice((0.0, 0.02, 0.1))
+        network.late = rng.choice((0.0, 0.3))
         network.repeat = rng.choice((0.0, 0.01, 0.1))
         network.delay_s = rng.choice((0.0005, 0.001, 0.02))
-        network.jitter_s = rng.choice((0.0, 0.002, 0.02, 0.1))
-        network.slow = rng.choice((0.0, 0.01, 0.05))
+        network.jitter_s = rng.choice((0.0, 0.002, 0.02, 0.05))
+        network.slow = rng.choice((0.0, 0.005, 0.02))
         self.world.limits = replace(
             self.world.limits,
             message_bytes_max=rng.choice((64, 300, 1 << 20)),
-            # With more, resent messages would multiply here, because they can overtake each other. In a
-            # connection they cannot.
             inflight_messages_max=rng.choice((1, 4, 32)),
         )
         if self.seed % 3:  # the other runs send more snapshots
@@ -190,10 +191,11 @@ class Simulator:
             self.world.limits = replace(self.world.limits, maintenance_time_scale=MAINTENANCE_TIME_SCALE)
 
     def _choose_resets(self) -> None:
-        """Only make living leaders look dead. Network and disks are quick, so leases are checked exactly."""
+        """Only make living leaders look dead. Network and disks are quick, so that successors are too."""
         network = self.network
-        network.loss = network.slow = 0.0
+        network.loss = network.slow = network.half_open = 0.0
         network.delay_s = network.jitter_s = 0.002
+        network.repeat = 0.01
         self._only_pauses = False
         self._fault_s = 2.0
         self._weights = [int(name == "reset") for name in _NAMES]
@@ -270,6 +272,10 @@ class Simulator:
         except Exception as cause:
             # Any exception in a member ends the run.
             raise Failed(self.seed, self.size, self.turn, cause, self.trace()) from cause
+        finally:
+            for machine in self.machines.values():
+                if machine.process is not None:
+                    machine.process.loop.close()
 
     def trace(self) -> list[str]:
         """Return the last events, oldest first."""
@@ -324,58 +330,13 @@ class Simulator:
         if self.rng.random() < 0.5:
             process.call_later(5 * HEARTBEAT_MS / 1000, process.runtime.skip_ticks)
 
-    def _deliver(self, message: Message) -> None:
-        machine = self.machines.get(message.to)
-        process = None if machine is None else machine.process
-        if process is None:
-            self._lost(message.from_, message.to)
-            return
-        if process.maybe_postpone(self._deliver, message):
-            return
-        self._trace.append((self.turn, self.clock.now, message))
-        if process.peer_api.is_removed(message.from_):
-            self.clock.later(self.network.delay(), self._refused, message.from_)
-        else:
-            process.step(message)
-
-    def _refused(self, sender: int) -> None:
-        """Let a member learn from its peers that it was removed."""
-        process = self._process(sender)
-        if process is not None:
-            process.peer_api.permanently_removed()
-
-    def _process(self, member_id: int) -> Process | None:
-        """Return the running process of a member, None if it is down."""
-        machine = self.machines.get(member_id)
-        return None if machine is None else machine.process
-
-    def _lost(self, sender: int, receiver: int) -> None:
-        """Report to the sender that a message was lost."""
-        process = self._process(sender)
-        if process is not None:
-            process.peer_api.report_unreachable(receiver)
-
-    def _snapshot_arrived(self, message: Message, database: Database) -> bool:
-        process = self._process(message.to)
-        if process is None or process.peer_api.is_removed(message.from_):
-            return False
-        self._note("snapshot", message)
-        process.receive_snapshot(message, database)
-        return True
-
-    def _snapshot_reported(self, sender: int, receiver: int, ok: bool) -> None:
-        process = self._process(sender)
-        if process is not None and process.member.outgoing_snapshots:
-            process.peer_api.report_snapshot(receiver, ok)
-            process.run_pending()
-
     def _choose_process(self, number: int) -> Process | None:
         """Return the member for a client's next call; every second client stays with one member."""
         machines = list(self.machines.values())
         machine = machines[(number // 2 if number % 2 else int(self.rng.random() * 1000)) % len(machines)]
-        process = machine.process
-        is_there = process is not None and machine.paused_until <= self.clock.now
-        return process if is_there and process is not None and not process.member.is_learner else None
+        process, cpu, now = machine.process, machine.cpu, self.clock.now
+        is_frozen = cpu.starved_until <= now < cpu.paused_until
+        return None if process is None or is_frozen or process.member.is_learner else process
 
     def _pick_any(self) -> Process | None:
         return self.rng.choice(list(self.machines.values())).process
@@ -402,7 +363,7 @@ class Simulator:
         if machine.process is not None:
             self.crashes += 1
             self._note("crash", machine.name)
-            machine.crash()
+            machine.crash(is_silent=self.rng.random() < SILENT_CRASHES)
             self.clock.later(down_s, self._start_machine, machine)
 
     def _fault_crash(self) -> None:
@@ -434,22 +395,41 @@ class Simulator:
             pairs = [pair for pair in pairs if pair[1] in apart]
         elif draw < 0.6:
             pairs = rng.sample(pairs, len(pairs) // 2)
-        network.cut(pairs)
+        network.cut(pairs, rng.choice((Cut.DROP, Cut.NO_ROUTE)))
         self._note("partition", [f"{one:x}>{other:x}" for one, other in pairs])
         self.clock.later(6 * rng.random(), self._heal)
 
     def _fault_reset(self) -> None:
-        """Reset and refuse the connections of a living member: all, or only those that the others dial."""
-        if not self.network.is_whole:
+        """Reset and refuse the connections of a living member, sometimes after they have become congested."""
+        victim, now, draw = self._victim(), self.clock.now, self.rng.random
+        congestion_s = self.rng.choice((0.0, CONGESTION_S, CONGESTION_S))
+        if congestion_s:
+            self._note("congestion", victim.name)
+            for socket in victim.host.sockets:
+                self.clock.later(congestion_s * draw(), socket.stall, now + LATE_S_MAX * (0.5 + draw() / 2))
+            for _ in range(CONGESTION_READS):
+                self.clock.later(LATE_S_MAX * draw() ** 2, self._read_anywhere)
+        self.clock.later(congestion_s, self._refuse, victim)
+
+    def _read_anywhere(self, _: object) -> None:
+        """Request a read index, which `RaftChecker` checks."""
+        if (process := self._choose_process(0)) is not None:
+            process.run_pending(process.member.confirm_read, lambda error: None)
+
+    def _refuse(self, victim: Machine) -> None:
+        """Refuse all connections of a member, or only those that the others dial. It may also be starved."""
+        if not self.network.is_whole or not self._fault_s:
             return
-        victim = self._victim()
         pairs = [(other, victim.id) for other in self.machines if other != victim.id]
         if self.rng.random() < 0.8:
             pairs += [(receiver, sender) for sender, receiver in pairs]
-        self.network.cut(pairs, is_refusing=True)
+        self.network.cut(pairs, Cut.REFUSE)
         self.world.events["reset connections"] += 1
         self._note("reset", victim.name, len(pairs))
-        self.clock.later(4 * self.rng.random(), self._heal)
+        cut_s = 5 * self.rng.random()
+        self.clock.later(cut_s, self._heal)
+        if self.rng.random() < 0.7:
+            self._starve(victim, cut_s)
 
     def _heal(self, _: object) -> None:
         self._note("heal")
@@ -470,8 +450,18 @@ class Simulator:
         """Freeze a process; it continues later from the same state."""
         if machine.process is not None and self._fault_s:
             self.world.events["frozen member"] += 1
-            machine.paused_until = max(machine.paused_until, self.clock.now + pause_s)
-            self._note("pause", machine.name, machine.paused_until)
+            machine.cpu.paused_until = max(machine.cpu.paused_until, self.clock.now + pause_s)
+            self._note("pause", machine.name, machine.cpu.paused_until)
+
+    def _fault_starve(self) -> None:
+        self._starve(self._victim(), 6 * self.rng.random())
+
+    def _starve(self, machine: Machine, seconds: float) -> None:
+        """Let a process run only now and then, so that it has fewer ticks."""
+        machine.cpu.starved_until = self.clock.now + seconds
+        machine.cpu.gap_s = self.rng.choice((0.5, 1.4, 1.4, 1.4, 4.0)) * HEARTBEAT_MS / 1000
+        self.world.events["starved member"] += 1
+        self._note("starve", machine.name, machine.cpu.gap_s, machine.cpu.starved_until)
 
     def _fault_transfer(self) -> None:
         process = self._victim().process
@@ -500,8 +490,7 @@ class Simulator:
         self._fault_s = 0.0
         network = self.network
         network.cut(())
-        network.loss = network.repeat = network.jitter_s = network.slow = 0.0
-        network.delay_s = 0.002
+        network.make_reliable(0.002)
         if self._backups is not None:
             self._backups.heal()
         callers: list[Any] = [*self.clients, *self.groups, *self.lease_clients, *self.operators]
@@ -509,6 +498,7 @@ class Simulator:
             caller.stopped = True
         for machine in list(self.machines.values()):
             machine.during_save = None
+            machine.cpu.starved_until = 0.0
             machine.disk.allow(None)
             machine.speed = DiskSpeed(1.0, 0.0, 0.0)
             self._start_machine(machine)
@@ -531,15 +521,12 @@ class Simulator:
         return sum(process.member.state.store.compactor.finished_revision for process in processes)
 
     def _end_removed_members(self) -> None:
-        """End the members that have missed their removal.
-
-        Refusing their messages is not enough, because an idle learner sends none. A real member ends when a
-        peer refuses its streams. If all peers that it knows have been replaced, an operator has to stop it.
-        """
+        """Stop the removed members that no member can tell, because all peers that they know are gone."""
         running = [machine.process for machine in self.machines.values() if machine.process is not None]
-        for member_id in self.machines:
-            if any(process.peer_api.is_removed(member_id) for process in running):
-                self._refused(member_id)
+        for removed in running:
+            informed = {one.machine.id for one in running if one.peer_api.is_removed(removed.machine.id)}
+            if informed and informed.isdisjoint(removed.peers.transport.ids()):
+                removed.peer_api.permanently_removed()
 
     def _is_calm(self) -> bool:
         """Return whether all members run and are equal, and no compaction, lease or alarm is pending."""
@@ -587,6 +574,7 @@ class Simulator:
                 raise Violation(f"{machine.name} has {len(contents[-1])} records, another {len(contents[0])}")
         if self._backups is not None:
             self._backups.check()
+        self.history.check_written_once()
         key, self.undecided_keys = check_history(self.history.calls)
         if key is not None:
             calls = [call for call in self.history.calls if call.key == key]
@@ -594,7 +582,16 @@ class Simulator:
 
 
 # The faults, with their highest weight in a run.
-_FAULTS = {"crash": 3, "blackout": 2, "partition": 8, "pause": 3, "transfer": 3, "disk": 2, "full": 2}
+_FAULTS = {
+    "crash": 3,
+    "blackout": 2,
+    "partition": 8,
+    "pause": 3,
+    "starve": 3,
+    "transfer": 3,
+    "disk": 2,
+    "full": 2,
+}
 _NAMES = [*_FAULTS, "reset"]
 
 

@@ -1,0 +1,228 @@
+"""The event loop of one simulated process, with the part of asyncio's interface that a member uses.
+
+asyncio's own futures and tasks run on it. It runs nothing by itself: each event of the simulated clock that
+belongs to the process enters through `run_event`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from typing import TYPE_CHECKING, Any, cast
+
+if TYPE_CHECKING:
+    import random
+    from collections.abc import Callable, Coroutine
+
+    from etcdpy.testing.simulation.clock import SimClock
+    from etcdpy.testing.simulation.network import Factory, Host
+
+# A process that continues after a pause has read all its input within this time.
+WAKING_S = 0.01
+# The longest delay of pending callbacks in a process that is busy.
+BUSY_S = 0.03
+
+
+class Cpu:
+    """When a machine gets no CPU time.
+
+    Attributes:
+        paused_until: nothing runs before this time.
+        starved_until: until this time, each short run is followed by a pause of `gap_s`.
+    """
+
+    def __init__(self) -> None:
+        self.paused_until = 0.0
+        self.starved_until = 0.0
+        self.gap_s = 0.0
+
+    def wait_s(self, now: float) -> float:
+        """Return how long an event has to wait, 0 if it runs now."""
+        if self.paused_until + 2 * WAKING_S < now < self.starved_until:
+            self.paused_until = now + self.gap_s
+        return max(self.paused_until - now, 0.0)
+
+
+class _Handle:
+    """A callback that can be cancelled. For a timer, `event` is its number on the clock until it is due."""
+
+    __slots__ = ("_clock", "arguments", "callback", "event")
+
+    def __init__(self, clock: SimClock, callback: Callable[..., object], arguments: tuple[Any, ...]) -> None:
+        self._clock = clock
+        self.callback: Callable[..., object] | None = callback
+        self.arguments = arguments
+        self.event = 0
+
+    def cancel(self) -> None:
+        self.callback = None
+        if self.event:
+            self._clock.cancel(self.event)
+
+
+class SimLoop:
+    """An event loop on the simulated clock and network.
+
+    Args:
+        delayed_share: returns the share of events after which the pending callbacks run with a delay.
+
+    Attributes:
+        after_event: called after each event.
+    """
+
+    def __init__(
+        self, clock: SimClock, rng: random.Random, cpu: Cpu, host: Host, delayed_share: Callable[[], float]
+    ) -> None:
+        self._clock = clock
+        self._rng = rng
+        self._cpu = cpu
+        self._host = host
+        self._delayed_share = delayed_share
+        self._as_asyncio = cast("asyncio.AbstractEventLoop", self)
+        self._soon: list[_Handle] = []
+        self._tasks: dict[asyncio.Task[Any], None] = {}
+        self._is_running = self._is_late = False
+        self._failure: BaseException | None = None
+        self.is_alive = True
+        self.after_event: Callable[[], None] = lambda: None
+        self.time = clock.time
+
+    # Events of the simulation.
+
+    def maybe_postpone(
+        self, handler: Callable[[Any], None], argument: Any = None, *, is_timer: bool = False
+    ) -> bool:
+        """If the process has no CPU time, call `handler(argument)` when it continues, and return True.
+
+        Timers run first then. The order of all other input is random.
+        """
+        wait_s = self._cpu.wait_s(self._clock.now)
+        if wait_s:
+            self._clock.later(
+                wait_s + (0.0 if is_timer else WAKING_S * self._rng.random()), handler, argument
+            )
+        return wait_s > 0
+
+    def run_event(self, callback: Callable[..., object] | None = None, *arguments: Any) -> None:
+        """Run a callback, and then the pending ones, now or a little later."""
+        if self._is_running:
+            if callback is not None:
+                callback(*arguments)
+            return
+        outer = asyncio._get_running_loop()
+        asyncio._set_running_loop(self._as_asyncio)
+        self._is_running = True
+        try:
+            if callback is not None:
+                callback(*arguments)
+            if self._soon and not self._is_late:
+                if self._rng.random() < self._delayed_share():
+                    self._is_late = True
+                    self._clock.later(BUSY_S * self._rng.random(), self._run_late)
+                else:
+                    self.run_soon()
+        finally:
+            self._is_running = False
+            asyncio._set_running_loop(outer)
+        if self._failure is not None:
+            raise self._failure
+        self.after_event()
+
+    def run_soon(self) -> None:
+        """Run the pending callbacks, and those that they add. Only within `run_event`."""
+        self._is_late = False
+        while self._soon and self._failure is None:
+            handles, self._soon = self._soon, []
+            for handle in handles:
+                if handle.callback is not None:
+                    handle.callback(*handle.arguments)
+
+    def _run_late(self, _: object) -> None:
+        if self.is_alive and not self.maybe_postpone(self._run_late):
+            self.run_event(self.run_soon)
+
+    def _run_timer(self, handle: _Handle) -> None:
+        handle.event = 0
+        is_due = self.is_alive and handle.callback is not None
+        if is_due and not self.maybe_postpone(self._run_timer, handle, is_timer=True):
+            self.run_event(handle.callback, *handle.arguments)
+
+    def fail(self, error: BaseException) -> None:
+        """End the simulation after this event, even if the code in between catches the error."""
+        self._failure = self._failure or error
+
+    def close(self) -> None:
+        """End the process. Its coroutines are closed now, because the garbage collector has no seed."""
+        self.is_alive = False
+        tasks, self._tasks = self._tasks, {}
+        for task in tasks:
+            cast("Coroutine[Any, Any, Any]", task.get_coro()).close()
+
+    # The interface of `asyncio.AbstractEventLoop`.
+
+    def call_soon(self, callback: Callable[..., object], *arguments: Any, context: object = None) -> _Handle:
+        """Call after the current event has been handled."""
+        handle = _Handle(self._clock, callback, arguments)
+        self._soon.append(handle)
+        return handle
+
+    def call_later(self, delay_s: float, callback: Callable[..., object], *arguments: Any) -> _Handle:
+        """Call after a delay; if the process is paused then, when it continues."""
+        handle = _Handle(self._clock, callback, arguments)
+        handle.event = self._clock.later(max(delay_s, 0.0), self._run_timer, handle)
+        return handle
+
+    def call_at(self, when: float, callback: Callable[..., object], *arguments: Any) -> _Handle:
+        """Call at a time of the simulated clock."""
+        return self.call_later(when - self._clock.now, callback, *arguments)
+
+    def create_future(self) -> asyncio.Future[Any]:
+        """Return a future of this loop."""
+        return asyncio.Future(loop=self._as_asyncio)
+
+    def create_task(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Start a task. An exception that ends it also ends the simulation."""
+        task = asyncio.Task(coroutine, loop=self._as_asyncio)
+        self._tasks[task] = None
+        task.add_done_callback(self._task_ended)
+        return task
+
+    def _task_ended(self, task: asyncio.Task[Any]) -> None:
+        del self._tasks[task]
+        if not task.cancelled() and (error := task.exception()) is not None:
+            raise error
+
+    async def getaddrinfo(self, host: str, port: int, **options: Any) -> list[tuple[Any, ...]]:
+        """Return the one address of a host, which is an IP address already."""
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (host, port))]
+
+    async def create_server(self, factory: Factory, hosts: list[str], port: int, **options: Any) -> _Server:
+        """Return a listener at the address of this machine."""
+        return _Server(self, self._host, factory)
+
+    async def create_connection(
+        self, factory: Factory, address: str, port: int, **options: Any
+    ) -> tuple[asyncio.Transport, asyncio.Protocol]:
+        """Connect to another machine. Raises OSError."""
+        return await self._host.connect(self, factory, address)
+
+    def get_debug(self) -> bool:
+        """Return False: asyncio's checks are slow."""
+        return False
+
+    def call_exception_handler(self, context: object) -> None:
+        """Ignore the reports about the futures and tasks of a process that has crashed."""
+
+
+class _Server:
+    """The part of `asyncio.Server` that the peer port uses."""
+
+    sockets = ()
+
+    def __init__(self, loop: SimLoop, host: Host, factory: Factory) -> None:
+        self._loop = loop
+        self._host = host
+        self._factory = factory
+
+    async def start_serving(self) -> None:
+        self._host.listener = (self._loop, self._factory)

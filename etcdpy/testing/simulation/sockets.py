@@ -1,0 +1,217 @@
+"""Simulated TCP connections. Bytes arrive in order, in pieces of any size, late, or not at all."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from collections import deque
+from enum import Enum
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from etcdpy.testing.simulation.loop import SimLoop
+    from etcdpy.testing.simulation.network import Factory, Host, SimNetwork
+
+# Bytes that the kernel takes before the transport has to buffer. Few, so that small snapshots fill it.
+KERNEL_BYTES = 4096
+# Share of the writes that arrive in two pieces.
+SPLIT_SHARE = 0.03
+
+
+class End(Enum):
+    """The last item that arrives on a connection."""
+
+    CLOSE = 1
+    RESET = 2
+
+
+class SimSocket(asyncio.Transport):
+    """One end of a connection, as the transport of a protocol.
+
+    Attributes:
+        is_dialler: whether this end has opened the connection.
+        is_severed: whether the bytes that this end writes vanish.
+    """
+
+    peer: SimSocket
+
+    def __init__(
+        self, network: SimNetwork, host: Host, loop: SimLoop, factory: Factory, *, is_dialler: bool
+    ) -> None:
+        super().__init__()
+        self._network = network
+        self._loop = loop
+        self._factory = factory
+        self._protocol: asyncio.Protocol | None = None
+        self.host = host
+        self.is_dialler = is_dialler
+        self.is_severed = False
+        # What is on its way to this end: time of arrival, content, and time of sending.
+        self._incoming: deque[tuple[float, bytes | End, float]] = deque()
+        self._is_scheduled = self._is_closed = self._is_writing_paused = False
+        self._is_reading = True
+        self._unacknowledged_bytes = 0
+        self._stalled_until = 0.0
+        host.sockets[self] = None
+
+    def open(self) -> asyncio.Protocol:
+        """Return the protocol. The first call creates it, as when a connection is accepted."""
+        if self._protocol is None:
+            self._protocol = self._factory()
+            self._protocol.connection_made(self)
+        return self._protocol
+
+    # Sending.
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        """Send bytes. The connection may be reset before, in or after them."""
+        if self._is_closed:
+            return
+        network, data = self._network, bytes(data)
+        self._unacknowledged_bytes += len(data)
+        if self._unacknowledged_bytes > KERNEL_BYTES and not self._is_writing_paused:
+            self._is_writing_paused = True
+            self.open().pause_writing()
+        if self.is_severed:
+            return
+        rng = network.rng
+        draw = rng.random()
+        if draw < network.resets:
+            count = rng.choice((0, rng.randrange(len(data) + 1), len(data)))
+            if count:
+                self.peer._expect(data[:count], network.late_s())
+            network.events["reset in a write" if 0 < count < len(data) else "reset between writes"] += 1
+            self.reset(is_half_open=rng.random() < network.half_open)
+        elif draw > 1 - SPLIT_SHARE and len(data) > 1:
+            count = rng.randrange(1, len(data))
+            self.peer._expect(data[:count])
+            self.peer._expect(data[count:], may_join=False)
+        else:
+            self.peer._expect(data)
+
+    def reset(self, *, is_half_open: bool = False) -> None:
+        """Break the connection after the bytes on their way. If it is half open, one end gets no notice."""
+        ends = [self, self.peer]
+        self.is_severed = self.peer.is_severed = True
+        if is_half_open:
+            self._network.events["half-open connection"] += 1
+            ends.remove(self._network.rng.choice(ends))
+        for end in ends:
+            end._expect(End.RESET)
+
+    def write_eof(self) -> None:
+        """Close the sending direction."""
+        if not self.is_severed:
+            self.is_severed = True
+            self.peer._expect(End.CLOSE)
+
+    def get_write_buffer_size(self) -> int:
+        """Return the number of written bytes that neither the peer nor the kernel has taken."""
+        return max(self._unacknowledged_bytes - KERNEL_BYTES, 0)
+
+    def _acknowledge(self, count: int) -> None:
+        self._unacknowledged_bytes -= count
+        if self._is_writing_paused and self._unacknowledged_bytes <= KERNEL_BYTES and not self._is_closed:
+            self._is_writing_paused = False
+            self._loop.call_later(0.0, self._resume_writing)
+
+    def _resume_writing(self) -> None:
+        if not self._is_writing_paused and not self._is_closed:
+            self.open().resume_writing()
+
+    # Receiving.
+
+    def _expect(self, content: bytes | End, late_s: float = 0.0, *, may_join: bool = True) -> None:
+        """Put something on its way to this end. Writes of the same instant arrive together."""
+        incoming, now = self._incoming, self._network.clock.now
+        if incoming and may_join and not late_s:
+            arrives_at, last, sent_at = incoming[-1]
+            if sent_at == now and isinstance(last, bytes) and isinstance(content, bytes):
+                incoming[-1] = (arrives_at, last + content, now)
+                return
+        incoming.append((max(now + self._network.delay() + late_s, self._stalled_until), content, now))
+        self.wake()
+
+    def stall(self, until: float) -> None:
+        """Let nothing that is sent from now on arrive before this time, as behind a congested relay."""
+        self._stalled_until = until
+
+    def wake(self, delay_s: float = 0.0) -> None:
+        """Schedule the next arrival, unless it is scheduled already."""
+        if self._incoming and not self._is_scheduled:
+            self._is_scheduled = True
+            clock = self._network.clock
+            clock.later(max(self._incoming[0][0] - clock.now, delay_s), self._arrive)
+
+    def _arrive(self, _: object) -> None:
+        if self._network.drops(self.peer.host, self.host):
+            self._is_scheduled = False
+            self._network.held[self] = None
+            return
+        if self._is_closed:
+            self._refuse()
+            return
+        if self._loop.maybe_postpone(self._arrive):
+            return
+        self._is_scheduled = False
+        if self._is_reading:
+            _, content, _ = self._incoming.popleft()
+            self.wake()
+            self._loop.run_event(self._receive, content)
+
+    def _refuse(self) -> None:
+        """Answer bytes for a closed socket with a reset, if the machine runs."""
+        has_bytes = any(isinstance(content, bytes) for _, content, _ in self._incoming)
+        self._incoming.clear()
+        self._is_scheduled = False
+        if has_bytes and self.host.has_power and not self.peer.is_severed:
+            self.peer.is_severed = True
+            self.peer._expect(End.RESET)
+
+    def _receive(self, content: bytes | End) -> None:
+        protocol = self.open()
+        if isinstance(content, bytes):
+            self.peer._acknowledge(len(content))
+            protocol.data_received(content)
+        elif content is End.RESET:
+            self._lose(ConnectionResetError(errno.ECONNRESET, "Connection reset by peer"))
+        elif not protocol.eof_received():
+            self.close()
+
+    def pause_reading(self) -> None:
+        """Leave further bytes on their way."""
+        self._is_reading = False
+
+    def resume_reading(self) -> None:
+        """Receive bytes again."""
+        self._is_reading = True
+        self.wake()
+
+    # Closing.
+
+    def close(self) -> None:
+        """Close after the bytes that were written."""
+        self._lose(None)
+
+    abort = close
+
+    def _lose(self, error: Exception | None) -> None:
+        if not self._is_closed:
+            self.release()
+            if self._protocol is not None:
+                self._loop.call_soon(self._protocol.connection_lost, error)
+
+    def release(self) -> None:
+        """Close without calling the protocol, as the kernel does for a process that has ended."""
+        self._is_closed = True
+        del self.host.sockets[self]
+        if self.host.has_power:
+            self.write_eof()
+
+    def is_closing(self) -> bool:
+        """Return whether this end is closed."""
+        return self._is_closed
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        """Return the default: there is no real socket and no TLS."""
+        return default
