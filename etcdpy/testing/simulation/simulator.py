@@ -160,7 +160,7 @@ class Simulator:
                 self.world.limits, catch_up_snapshot_count_min=0, catch_up_entries_min=0
             )
         self.world.delayed_share = rng.choice((0.0, 0.05, 0.3))
-        self._fault_s = rng.choice((0.5, 2.0, 6.0))
+        self._fault_s = rng.choice((0.4, 1.5, 4.0))
         self._weights = [rng.choice((0, 1, most)) for most in _FAULTS.values()]
         self._weights.append(self.seed // 2 % 3)  # resets
         self._only_pauses = rng.random() < 0.2
