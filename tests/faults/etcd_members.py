@@ -2,8 +2,9 @@
 
 etcd can end a lease early in two ways that no other member can prevent:
 
-- Its leader confirms renewals until it notices that it is cut off. That takes a number of ticks, not of
-  seconds, and each request to transfer the leadership starts the count again.
+- Its leader answers renewals until it notices that it is cut off. That takes a number of ticks, and each
+  request to transfer the leadership starts the count again. Meanwhile it confirms leases that its successor
+  expires, and does not find those that its successor has granted.
 - Its leader proposes the revocation of an expired lease like a client's request. If it has stepped down
   meanwhile, it forwards the proposal later, although its successor has renewed the lease.
 """
