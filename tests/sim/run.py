@@ -7,6 +7,7 @@ the command that replays it.
 from __future__ import annotations
 
 import argparse
+import gc
 import sys
 import time
 from collections import Counter
@@ -187,4 +188,6 @@ def summary(outcomes: list[Outcome], seconds: float) -> str:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # with the default settings, the garbage collector takes a fifth of the time
+    gc.set_threshold(50_000)
     sys.exit(main())
