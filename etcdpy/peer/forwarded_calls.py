@@ -56,7 +56,7 @@ class Post(NamedTuple):
 
 
 class LeaderLink(Protocol):
-    """Sends requests to a member: over HTTP (`peer.calls`), or in the simulator."""
+    """Sends requests to a member. `peer.calls` implements it."""
 
     def post(
         self,

@@ -1,7 +1,6 @@
 """Encodes the requests that a follower forwards to the leader, and parses the responses; no I/O.
 
-`peer.forwarded_calls` queues and repeats them. `peer.calls` sends them over HTTP. In the simulator they are
-function calls (`testing.simulation.peers`).
+`peer.forwarded_calls` queues and repeats them. `peer.calls` sends them over HTTP.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Assembly of a running member: raft, state, log, raft loop, background tasks and the API for clients.
 
 `embed` and the simulator use the same assembly. They differ in the `Platform` (clock, event loop, disk,
-random numbers) and in the connections to the other members, so the simulator tests the code that runs in
-production.
+random numbers), so the simulator tests the code that runs in production.
 """
 
 from __future__ import annotations
