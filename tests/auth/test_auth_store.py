@@ -14,6 +14,7 @@ from etcdpy.auth import (
     AuthStore,
     CorruptAuth,
     InvalidAuthMgmt,
+    InvalidAuthToken,
     NoPasswordUser,
     PermissionDenied,
     PermissionNotGiven,
@@ -378,3 +379,14 @@ def test_permitted_keys_end_with_the_permission_except_for_root(store: AuthStore
     with pytest.raises(PermissionDenied):
         store.permitted_end(ann, b"b", writes=True)
     assert store.permitted_end(store.root, b"b", writes=True) is None
+
+
+def test_token_of_a_deleted_user_is_invalid_for_a_new_user_with_that_name(store: AuthStore) -> None:
+    enable(store)
+    add_user(store, "ann")
+    token = store.authenticate("ann", "prefix", 1).token
+    assert store.identify(token).username == "ann"
+    store.user_delete(pb.AuthUserDeleteRequest(name="ann"))
+    add_user(store, "ann", "root")
+    with pytest.raises(InvalidAuthToken):
+        store.identify(token)

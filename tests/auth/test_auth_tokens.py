@@ -131,6 +131,15 @@ def test_user_can_be_deleted_after_auth_was_disabled() -> None:
     assert tokens.identify(token, 1) is None
 
 
+def test_login_removes_the_last_expired_token_of_another_user() -> None:
+    clock = Clock()
+    tokens = simple_tokens(clock, ttl_s=10)
+    tokens.assign("ann", 1, "a", 1)
+    clock.now += 11
+    tokens.assign("bob", 1, "b", 2)
+    assert len(tokens) == 2, "bob's token has two forms"
+
+
 def test_ttl_of_zero_means_five_minutes() -> None:
     clock = Clock()
     tokens = simple_tokens(clock, ttl_s=0)
@@ -145,6 +154,8 @@ def test_empty_flag_disables_tokens() -> None:
     tokens = create_tokens("")
     with pytest.raises(AuthFailed):
         tokens.new_token_prefix()
+    with pytest.raises(AuthFailed):
+        tokens.assign("ann", 1, "prefix", 1)
     assert tokens.identify("anything.1", 1) is None
 
 

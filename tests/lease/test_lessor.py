@@ -356,3 +356,51 @@ def test_metrics_count_grants_renewals_and_revocations(primary: Lessor) -> None:
     metrics = primary.metrics
     assert (metrics.granted, metrics.renewed, metrics.revoked) == (3, 2, 1)
     assert metrics.ttls_s.sum == 30
+
+
+def test_stalls_before_a_renewal_or_a_promotion_do_not_extend_a_lease(primary: Lessor) -> None:
+    grant(primary, 1, 10, now=0.0)
+    stall(primary, 1.0, 2.0)
+    primary.renew(1, 4.0)
+    stall(primary, 5.0, 1.0)
+    assert primary.lookup(1).expires_at == 15.0
+    primary.demote()
+    primary.promote(100.0, 0.0)
+    assert primary.lookup(1).expires_at == 110.0
+
+
+def test_stall_does_not_postpone_a_revocation_that_was_decided(primary: Lessor) -> None:
+    grant(primary, 1, 10, now=0.0)
+    assert primary.expired(10.0) == [1]
+    stall(primary, 10.0, 60.0)
+    assert primary.expired(70.0, grace_s=1.0) == [1]
+
+
+def test_last_second_of_a_lease_survives_a_change_of_leader(primary: Lessor) -> None:
+    grant(primary, 1, 600, now=0.0)
+    primary.checkpoint(1, 1)
+    assert primary.checkpoints_due(600.0) == [], "a checkpoint of 0 would restore the full TTL"
+    primary.demote()
+    primary.promote(1000.0, 0.0)
+    assert primary.expired(1001.0) == [1]
+
+
+def test_proposed_checkpoint_counts_until_its_outcome_is_known(primary: Lessor) -> None:
+    grant(primary, 1, 1000, now=0.0)
+    assert primary.checkpoints_due(300.0) == [(1, 700)]
+    assert primary.has_checkpoint(primary.lookup(1))
+    primary.checkpoints_applied()
+    assert not primary.has_checkpoint(primary.lookup(1))
+
+
+def test_callbacks_for_loading_and_for_a_new_role_are_called_once(lessor: Lessor) -> None:
+    calls: list[str] = []
+    lessor.load([])
+    lessor.when_loaded(lambda: calls.append("loaded"))
+    lessor.when_role_changes(lambda: calls.append("promoted"))
+    assert calls == []
+    lessor.load_some()
+    lessor.promote(0.0, 0.0)
+    lessor.when_role_changes(lambda: calls.append("demoted"))
+    lessor.demote()
+    assert calls == ["loaded", "promoted", "demoted"]

@@ -402,3 +402,15 @@ def test_a_leader_demoted_to_learner_leads_until_another_is_elected() -> None:
     assert network[1].role is Role.LEADER
     network.propose(1, b"x")
     assert network.members[2].applied_data == [b"x"]
+
+
+def test_an_uncommitted_change_does_not_prevent_a_campaign_after_a_compaction() -> None:
+    network = cluster()
+    network.propose(1, b"a", b"b")
+    network.members[2].make_snapshot()
+    network[2].compact(network[2].applied)
+    network.dropped_types = {MessageType.APP_RESP}
+    change(network, 1, ConfChange(ADD, 4))
+    assert network[2].last_index > network[2].commit
+    network[2].campaign()
+    assert network[2].role is Role.PRE_CANDIDATE

@@ -328,3 +328,16 @@ def test_a_padded_length_that_protobuf_refuses_is_malformed():
     assert codec.decode_message(heartbeat + b"\x62\x01x").context == b"x"
     with pytest.raises(MalformedMessage):
         codec.decode_message(heartbeat + b"\x62\x81" + b"\x80" * 8 + b"\x00x")
+
+
+def test_stored_entries_are_decoded_and_keep_their_bytes():
+    entries = [Entry(1, 1, EntryType.NORMAL, b"a"), Entry(2, 2)]
+    stored = [codec.encode_entry(entry) for entry in entries]
+    decoded = codec.decode_entries(stored)
+    assert (decoded, [entry.encoded for entry in decoded]) == (entries, stored)
+
+
+def test_a_field_must_end_inside_its_entry():
+    term = b"\x10\x01"
+    assert fast_decode_entry(term, 0, 2) == Entry(1, 0)
+    assert fast_decode_entry(term, 0, 1) is None

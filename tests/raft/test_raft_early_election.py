@@ -56,6 +56,13 @@ def test_follower_does_not_poll_after_the_report_was_withdrawn():
     assert polling_ticks(member, 6) == []
 
 
+def test_message_of_the_leader_withdraws_the_report():
+    member = follower()
+    member.node.step(Message(MessageType.HEARTBEAT, from_=1, to=3, term=1))
+    answers(member)
+    assert not responds(member, CAMPAIGN_EARLY)
+
+
 @pytest.mark.parametrize(("ticks", "expected"), [(ELECTION_TICKS - 1, [1]), (ELECTION_TICKS, [])])
 def test_report_after_the_election_timeout_is_ignored(ticks, expected):
     assert polling_ticks(follower(2, ticks=ticks), 1) == expected
