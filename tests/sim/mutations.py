@@ -17,6 +17,7 @@ from etcdpy.lease import Lessor
 from etcdpy.lease.stalls import Stalls
 from etcdpy.mvcc import Store
 from etcdpy.mvcc.watch import WatchHub
+from etcdpy.peer.codec import MessageDecoder, MessageEncoder
 from etcdpy.proto.rpc_pb2 import DeleteRangeRequest
 from etcdpy.raft import election, leader
 from etcdpy.raft.log import Log
@@ -138,6 +139,18 @@ def propose_again_as_new_request() -> Any:
 def repeat_post_on_closed_connection() -> Any:
     """The HTTP client repeats any request whose pooled connection closes without a response."""
     return patch.object(http_client, "SAFE_METHODS", {"GET", "POST"})
+
+
+def decode_whole_messages_only() -> Any:
+    """The reader of a stream fails when only a part of a message has arrived."""
+    original = MessageDecoder.feed
+
+    def feed(self: Any, data: bytes) -> Any:
+        messages = original(self, data)
+        assert messages or data == MessageEncoder().heartbeat
+        return messages
+
+    return patch.object(MessageDecoder, "feed", feed)
 
 
 def confirm_reads_by_their_context() -> Any:
@@ -370,6 +383,7 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
         propose_twice,
         propose_again_as_new_request,
         repeat_post_on_closed_connection,
+        decode_whole_messages_only,
         confirm_reads_by_their_context,
         renew_until_stepping_down,
         promote_without_longer_leases,

@@ -454,6 +454,7 @@ class Process:
 
     def die(self) -> None:
         """Leave the disk and the database in the state after a crash."""
+        self.check_streams()
         self.loop.close()
         if self.member.state.applier.is_busy:
             self.world.events["crash during a large entry"] += 1
@@ -469,6 +470,13 @@ class Process:
                 break
         if rng.random() < 0.5:
             self.backend.commit_frozen()
+
+    def check_streams(self) -> None:
+        """Check that only the network has ended streams. The peer port survives any error in reading them."""
+        metrics = self.peers.transport.metrics
+        for member_id in self.world.raft_checker.durable:
+            if metrics.peer(member_id).received_failures:
+                raise Violation(f"{self.machine.name} has failed to read a stream of {member_id:x}")
 
     def record_lessor_role(self) -> None:
         """Record when the member starts to measure the TTLs of leases."""

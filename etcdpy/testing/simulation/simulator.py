@@ -563,6 +563,7 @@ class Simulator:
         for machine in self.machines.values():
             process = machine.process
             assert process is not None, f"{machine.name} does not run"
+            process.check_streams()
             if process.member.applied_index != last:
                 raise Violation(f"{machine.name} rests at {process.member.applied_index}, not {last}")
             alarms = process.member.state.alarms.list()
