@@ -60,10 +60,10 @@ class LeaseState:
 
     def confirm(self, sent_at: float, ttl_s: int) -> None:
         """Record that the server has granted or renewed the lease by a request sent at `sent_at`."""
-        if ttl_s < self.ttl_s:  # these times were computed from a TTL that the lease does not have
-            self.deadline = self.next_renewal = 0.0
-        self.deadline = max(self.deadline, sent_at + ttl_s)
-        self.next_renewal = max(self.next_renewal, sent_at + ttl_s / RENEWALS_PER_TTL)
+        # Times that were computed from a longer TTL do not hold. Other threads read them without the lock.
+        deadline, next_renewal = (0.0, 0.0) if ttl_s < self.ttl_s else (self.deadline, self.next_renewal)
+        self.deadline = max(deadline, sent_at + ttl_s)
+        self.next_renewal = max(next_renewal, sent_at + ttl_s / RENEWALS_PER_TTL)
         self.ttl_s = ttl_s
 
 
