@@ -7,6 +7,7 @@ have the flag too and wait in the same way.
 from __future__ import annotations
 
 import asyncio
+import ssl
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -63,8 +64,9 @@ async def check_force(config: Config, log: Logger, tls: PeerTls | None, stored: 
         await asyncio.sleep(LINGER_S)
     raise BootstrapError(
         f"--force-new-cluster is still set from an earlier start, and member {voter.id:x} "
-        f"({','.join(voter.peer_urls)}) runs with the data of this cluster. Forcing again would remove it "
-        "and discard its newer writes. Remove the flag and start again. To force all the same, delete "
+        f"({','.join(voter.peer_urls)}) runs with the data of this cluster, or cannot be asked because of a "
+        "certificate. Forcing again would remove it and discard its newer writes. Remove the flag and start "
+        "again. To force all the same, delete "
         f"{layout(config).wal_dir / FORCED_NAME}"
     )
 
@@ -89,7 +91,10 @@ async def _find_voter_with_data(client: HttpClient, stored: StoredCluster) -> Me
 
 
 async def _has_data(client: HttpClient, stored: StoredCluster, voter: Member) -> bool | None:
-    """Return whether a voter has data of our cluster and history; None if it does not say."""
+    """Return whether a voter has data of our cluster and history; None if it does not say.
+
+    A voter that runs but cannot be asked, because a certificate is refused, must be assumed to have it.
+    """
     cluster_id = stored.identity.cluster_id
     headers = identity_headers(cluster_id, stored.history_id)
     for url in voter.peer_urls:
@@ -97,8 +102,12 @@ async def _has_data(client: HttpClient, stored: StoredCluster, voter: Member) ->
             answer = await client.request(
                 "GET", url, FOUNDING_PATH, headers=headers, seconds=REQUEST_TIMEOUT_S
             )
+        except ssl.SSLError:
+            return True
         except OSError:
             continue
+        if answer.status == 401:
+            return True
         if answer.status == 412 and answer.text == HISTORY_MISMATCH:
             return False
         report = FoundingReport.from_response(answer.status, answer.body)

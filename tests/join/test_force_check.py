@@ -1,6 +1,7 @@
 """Which answers of the other voters stop a repeated `--force-new-cluster`, and when it is repeated."""
 
 import asyncio
+import ssl
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -35,6 +36,7 @@ def report(stage, cluster_id=CLUSTER):
         pytest.param((412, b"history ID mismatch\n"), None, False, id="another history"),
         pytest.param((404, b""), CLUSTER, True, id="etcd"),
         pytest.param((404, b""), 7, False, id="etcd of another cluster"),
+        pytest.param((401, b""), None, True, id="refuses our address"),
         pytest.param((503, b""), None, False, id="no answer in time"),
     ],
 )
@@ -56,6 +58,16 @@ def test_only_a_voter_with_our_data_counts(answer, members_of, is_found, monkeyp
             await client.close()
 
     asyncio.run(scenario())
+
+
+def test_a_voter_with_which_the_handshake_fails_counts(monkeypatch):
+    async def request(*arguments, **options):
+        raise ssl.SSLError(1, "certificate has expired")
+
+    monkeypatch.setattr(force_check, "WAIT_S", 5)
+    voter = Member(2, ("https://127.0.0.1:1",))
+    stored = StoredCluster(Identity(1, CLUSTER), 5, [voter])
+    assert asyncio.run(force_check._find_voter_with_data(SimpleNamespace(request=request), stored)) == voter
 
 
 class Starts:
