@@ -146,7 +146,7 @@ def decode_whole_messages_only() -> Any:
     original = MessageDecoder.feed
 
     def feed(self: Any, data: bytes) -> Any:
-        messages = original(self, data)
+        messages = list(original(self, data))
         assert messages or data == MessageEncoder().heartbeat
         return messages
 
@@ -406,7 +406,20 @@ MUTATIONS: dict[str, Callable[[], Any]] = {
 
 
 # Bugs that few seeds find: a seed that does. The search starts there, to be quick.
-FIRST_SEEDS = {}
+FIRST_SEEDS = {
+    "confirm_reads_by_their_context": 56,
+    "decode_otherwise": 2,
+    "delete_in_one_step": 2,
+    "lose_consistent_index": 3,
+    "never_sync": 2,
+    "promote_without_longer_leases": 56,
+    "read_before_applied": 7,
+    "read_without_quorum": 56,
+    "renew_until_stepping_down": 98,
+    "repeat_post_on_closed_connection": 3,
+    "skip_unreadable_entries": 2,
+    "vote_twice": 5,
+}
 
 
 def seeds_until_found(name: str, seeds_max: int = SEEDS_MAX, turns: int = TURNS) -> tuple[int, str]:

@@ -19,7 +19,10 @@ pytestmark = pytest.mark.patches
 RARE = frozenset(
     {
         "read_without_quorum",
-        "elect_early_without_longer_leases",
+        "confirm_reads_by_their_context",
+        "renew_until_stepping_down",
+        "promote_without_longer_leases",
+        "propose_again_as_new_request",
         "forward_revocations",
         "skip_term_check",
         "forget_hard_state",
