@@ -463,12 +463,12 @@ class Member:
             for data in inbox.propose_decisions(node, self._led_term):
                 if (proposal := self._pending.take(data)) is not None:
                     proposal.done(Result(error=LeaderChanged()))
-        if inbox.requests and self._can_propose():
+        if inbox.requests and (node.leader == self.member_id or self._can_forward()):
             # New writes wait while many earlier ones have not been applied or flushed.
             is_behind = self.is_overloaded or len(self.committed.waiting) > UNAPPLIED_ENTRIES_MAX
             if not is_behind:
                 inbox.propose_requests(node)
-        if inbox.changes and self._can_propose():
+        if inbox.changes and (node.leader == self.member_id or self._can_forward()):
             inbox.propose_changes(node)
         if self._reads.arrived:
             context = self._reads.next_round(self.clock())
@@ -478,13 +478,13 @@ class Member:
             self.background.catch_up.wake()
         return node.ready() if node.has_ready() else None
 
-    def _can_propose(self) -> bool:
-        """Return whether a proposal would reach a leader.
+    def _can_forward(self) -> bool:
+        """Return whether a proposal would reach another member that leads.
 
         Messages to a leader that has just died are lost. Proposals that stay in the inbox go to the next one.
         """
         leader = self.node.leader
-        return leader == self.member_id or (leader != 0 and not self.connections.is_lost(leader))
+        return leader != 0 and not self.connections.is_lost(leader)
 
     def apply(self, ready: Ready) -> None:
         """Apply what a `Ready` contains: new leader, received snapshot, read indexes, committed entries."""
