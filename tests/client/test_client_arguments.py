@@ -66,7 +66,7 @@ def test_keepalive_timeout_limits_pings_of_clients_and_of_discovery(seconds, mil
     monkeypatch.setattr(grpc.aio, "insecure_channel", lambda address, options: options)
     for options in (
         Settings(keepalive_timeout=seconds).channel_options(Endpoint.parse("a:1")),
-        discovery._channel(Config(discovery_keepalive_timeout_s=seconds), "http://a:1"),
+        discovery._open(Config(discovery_keepalive_timeout_s=seconds), "http://a:1", None)[0],
     ):
         assert dict(options)["grpc.http2.ping_timeout_ms"] == milliseconds
 

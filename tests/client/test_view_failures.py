@@ -18,7 +18,6 @@ from etcdpy.client import (
     discovery,
     op,
     prefix,
-    rpcs,
     view_follower,
     view_session,
 )
@@ -227,14 +226,14 @@ def test_view_and_registration_outlive_local_errors(shared_server, monkeypatch, 
         registration, service = client.register("local", "a:1"), client.discover("local")
         failed = []
 
-        async def fail(rpc, *_, **__):
-            failed.append(rpc)
+        async def fail(rpc, request, *_, **__):
+            failed.append("view" if request.range_end else "registration")
             raise error
 
         client._caller.call = fail
         service._follower._session.stream.reopen()
         other.delete(registration.key)
-        eventually(lambda: rpcs.PUT in failed and rpcs.RANGE in failed)
+        eventually(lambda: {"view", "registration"} <= set(failed))
         del client._caller.call
         eventually(lambda: other.get(registration.key))
         service.wait_for_revision(other.get(registration.key).header.revision)

@@ -276,6 +276,7 @@ class FakeMember:
     is_learner: bool = False
     applied_index: int = 0
     is_capable: bool = True
+    refusal: str = ""
     config: FakeConfig = field(default_factory=FakeConfig)
     has_free_space: bool = True
     # Errors to return instead of a result.
