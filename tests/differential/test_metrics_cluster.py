@@ -112,10 +112,16 @@ def collect_metrics(kind: Kind, directory: Path) -> ClusterMetrics:
                     f"{identity:x}" for identity, its_role in ids.items() if its_role not in (role, LEARNER)
                 }
                 eventually(lambda: peers <= measured_peers(members[role]))  # noqa: B023
+                eventually(lambda: has_link_heartbeat(members[role]))  # noqa: B023
             names = {f"{identity:x}": role for identity, role in ids.items()}
             return ClusterMetrics(
                 {role: replace_ids_by_roles(scrape(members[role].endpoint), names) for role in ROLES}
             )
+
+
+def has_link_heartbeat(member: ClusterMember) -> bool:
+    """Return whether a link heartbeat has arrived, whose bytes are counted for the id 0."""
+    return (("From", "0"),) in scrape(member.endpoint).all_of("etcd_network_peer_received_bytes_total")
 
 
 def measured_peers(member: ClusterMember) -> set[str]:
