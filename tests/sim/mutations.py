@@ -410,6 +410,8 @@ FIRST_SEEDS = {
     "confirm_reads_by_their_context": 56,
     "decode_otherwise": 2,
     "delete_in_one_step": 2,
+    "flush_half_an_entry": 2,
+    "forget_hard_state": 5,
     "lose_consistent_index": 3,
     "never_sync": 2,
     "promote_without_longer_leases": 56,
