@@ -356,7 +356,7 @@ class RawNode:
 
     @property
     def is_leader_without_transfer(self) -> bool:
-        """Whether this member is the leader, and has not told another one to take over in this term."""
+        """Whether this member is the leader, and has sent no TIMEOUT_NOW in this term."""
         return self._core.role is Role.LEADER and not self._core.has_sent_timeout_now
 
     @property

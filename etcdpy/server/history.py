@@ -124,7 +124,7 @@ class History:
             self._log_conflict(member_id)
 
     def is_refused(self, voters: Collection[int]) -> bool:
-        """Return whether so many of these voters have another history that the rest is no quorum."""
+        """Return whether the voters that do not have another history are too few for a quorum."""
         return bool(self.foreign) and 2 * len(self.foreign.keys() & voters) >= len(voters)
 
     def tick(self, now: float) -> None:
