@@ -1,0 +1,24 @@
+"""Escapes text from a cluster or an archive, so that it cannot control a terminal or forge lines."""
+
+from __future__ import annotations
+
+from typing import Final
+
+# Surrogates that stand for bytes that are not valid UTF-8.
+_INVALID_BYTES: Final = range(0xDC80, 0xDD00)
+
+
+def printable(text: str, *, keep: str = "") -> str:
+    r"""Write each character that is not printable, except those in `keep`, like `\n`, `\x1b` or `\u202e`.
+
+    Backslashes stay, so a second call changes nothing.
+    """
+    if text.isprintable():
+        return text
+    return "".join(one if one.isprintable() or one in keep else _escape(one) for one in text)
+
+
+def _escape(letter: str) -> str:
+    if ord(letter) in _INVALID_BYTES:
+        return f"\\x{ord(letter) - 0xDC00:02x}"
+    return letter.encode("unicode_escape").decode()
