@@ -33,6 +33,7 @@ class FoundingReport:
         cluster_id, member_id: for an empty member those that it would found with, 0 if it founds nothing.
         client_urls: those that it advertises and those that it listens on.
         process: a random text, by which an empty member recognises its own response.
+        was_called: whether a member of an earlier cluster has called this empty member.
     """
 
     stage: Stage
@@ -40,6 +41,7 @@ class FoundingReport:
     member_id: int = 0
     client_urls: tuple[str, ...] = ()
     process: str = ""
+    was_called: bool = False
 
     def encode(self) -> bytes:
         return json.dumps(asdict(self)).encode()
@@ -55,6 +57,7 @@ class FoundingReport:
                 int(str(fields["member_id"])),
                 string_list(fields, "client_urls"),
                 str(fields["process"]),
+                fields.get("was_called") is True,
             )
         except (KeyError, ValueError):
             return cls(Stage.HISTORY)

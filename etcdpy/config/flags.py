@@ -200,6 +200,11 @@ class ClusteringFlags:
         (),
         "Client URLs of a cluster. A member without data adds itself to it, or replaces its former self.",
     )
+    join_optional_urls: tuple[Url, ...] = flag(
+        JOIN_URLS,
+        (),
+        "More URLs for --join, such as a load balancer's. Their silence does not prevent a bootstrap.",
+    )
     join_user: str = flag(STRING, "", "User with the role root for --join (default root).", is_secret=True)
     join_password_file: str = flag(STRING, "", "Path to a file with the password for --join.")
     join_password: str = flag(

@@ -202,6 +202,8 @@ def _check_bootstrap_choice(config: Config) -> None:
 def _check_join(config: Config) -> None:
     if config.join and (config.discovery_endpoints or config.discovery_srv or config.discovery):
         raise ConfigError("--join cannot be combined with discovery")
+    if config.join_optional_urls and not config.join:
+        raise ConfigError("--join-optional-urls needs --join")
     if ":" in config.join_user:
         raise ConfigError("--join-user takes only a name; use --join-password-file or ETCD_JOIN_PASSWORD")
     if config.join_password and config.join_password_file:

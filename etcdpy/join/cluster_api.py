@@ -14,7 +14,8 @@ from etcdpy.cluster import Member
 from etcdpy.cluster.urls import BadUrl, Url
 from etcdpy.config.value_types import ConfigError
 from etcdpy.http1.listening import is_wildcard
-from etcdpy.join.decision import View
+from etcdpy.join.addresses import find_flaw
+from etcdpy.join.decision import Space, View
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.text_input import read_password_file
 from etcdpy.tls.files import read_authorities, read_key_pair, refuse_flaw
@@ -48,21 +49,29 @@ class Listing:
 
 
 class ClusterApi:
-    """A client for the Cluster service. The constructor raises ConfigError if a file cannot be read.
+    """A client for the Cluster service. The constructor raises ConfigError for a bad URL or file.
 
     Args:
         root_password: used if the settings contain no password.
         log: gets the warnings about certificates.
+
+    Attributes:
+        join_urls: those of `--join` and `--join-optional-urls`.
+        required_urls: those of `--join`.
     """
 
     def __init__(self, config: Config, root_password: str = "", log: Logger | None = None) -> None:
-        self.join_urls = config.join
+        self.join_urls = (*config.join, *config.join_optional_urls)
+        self.required_urls = config.join
+        for url in self.join_urls:
+            if flaw := find_flaw(url):
+                raise ConfigError(f"--join cannot use {url}: {flaw}")
         password = _read_password(config) or (root_password if config.join_user in ("", ROOT) else "")
         if config.join_user and not password:
             raise ConfigError("--join-user needs --join-password-file or ETCD_JOIN_PASSWORD")
         self._user, self._password = config.join_user or ROOT, password
-        self._tls = _tls(config, log) if any(url.is_secure for url in config.join) else None
-        self._anonymous = AsyncClient(config.join, tls=self._tls)
+        self._tls = _tls(config, log) if any(url.is_secure for url in self.join_urls) else None
+        self._anonymous = AsyncClient(self.join_urls, tls=self._tls)
         self._logged_in: dict[str, AsyncClient] = {}
         self._connected: set[str] = set()
         self._changes = 0
@@ -88,6 +97,8 @@ class ClusterApi:
         return await asyncio.gather(*map(self._list_at, dict.fromkeys(urls)))
 
     async def _list_at(self, url: Url) -> Listing:
+        if flaw := find_flaw(url):
+            return Listing(url, error=OSError(flaw), is_answered=False)
         listing = await self._list_with(self._client_at(url), url)
         if listing.is_answered or not self._password or isinstance(listing.error, OSError):
             return listing
@@ -121,6 +132,21 @@ class ClusterApi:
         )
         view = View(response.header.cluster_id, tuple(sorted(members, key=lambda member: member.id)))
         return Listing(url, view, response.header.member_id)
+
+    async def read_space(self, listings: Iterable[Listing]) -> tuple[Space, ...]:
+        """Return the size and quota of each member that has listed the members and answers Status."""
+        urls = {one.member_id: one.url for one in listings if one.view is not None}
+        found = await asyncio.gather(*map(self._read_space_at, urls.values()))
+        return tuple(one for one in found if one is not None)
+
+    async def _read_space_at(self, url: str) -> Space | None:
+        try:
+            status = await self._client_at(url).call(
+                rpcs.STATUS, pb.StatusRequest(), endpoint=url, timeout=LIST_TIMEOUT_S
+            )
+        except (EtcdError, OSError):
+            return None
+        return Space(status.dbSize, status.dbSizeQuota)
 
     def client_for(self, cluster_id: int, listings: Sequence[Listing]) -> AsyncClient:
         """Return a client for one change, at a URL that has just answered for this cluster.

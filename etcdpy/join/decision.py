@@ -10,6 +10,9 @@ data. Three steps can do harm, and each needs evidence:
 - Adopting the id of a voter that has not started. It may have voted before it could publish its URLs. That is
   harmless if all other voters follow a leader and have applied what is committed, or if there is only one
   other voter, without which nothing is decided.
+
+A member that would harm the cluster is refused before the first change: one whose quota is too small raises
+the NOSPACE alarm for all, and a learner that nobody can reach blocks later joins.
 """
 
 from __future__ import annotations
@@ -19,6 +22,8 @@ from typing import TYPE_CHECKING
 
 from etcdpy.cluster.bootstrap import Cluster
 from etcdpy.cluster.founding import Stage
+from etcdpy.cluster.urls import Url
+from etcdpy.join.addresses import find_flaw, means_own_machine
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -26,16 +31,25 @@ if TYPE_CHECKING:
     from etcdpy.cluster import Member
     from etcdpy.cluster.founding import FoundingReport
 
+# The quota must exceed the database by this much, because writes continue and etcd counts pages differently.
+QUOTA_MARGIN_PERCENT = 10
+
 
 @dataclass(frozen=True, slots=True)
 class Applicant:
-    """The settings of the member without data. `founding` is the cluster that it may found."""
+    """The settings of the member without data.
+
+    Attributes:
+        founding: the cluster that it may found.
+        quota_bytes: negative for no quota.
+    """
 
     name: str
     peer_urls: tuple[str, ...]
     learners_max: int = 1
     founding: Cluster | None = None
     client_urls: tuple[str, ...] = ()
+    quota_bytes: int = -1
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +58,14 @@ class View:
 
     cluster_id: int
     members: tuple[Member, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Space:
+    """The database size of a member and its quota, which is negative for none and 0 if it is not reported."""
+
+    size_bytes: int
+    quota_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,22 +86,28 @@ class Seen:
         views: the lists of members from `--join` and from peer ports. They may be out of date.
         confirmed: by member id, the lists of the voters that have just confirmed a read with a quorum.
         dials: those of the last seconds.
+        earlier_call: a dial, at any time, by a member that is not one of the founders.
         has_listened: whether the peer port has been open long enough for running members to dial it.
         foreign_urls: the URLs of `--join` that belong to no founder, and to no other member without data.
         occupied_url: a URL of this member, or of the one that it would replace, at which another one answers.
         failure: why URLs of `--join` have given no list of members.
         is_denied: whether the reason is that the cluster refuses our credentials.
+        space: of the members that have reported it.
+        remote_url: a peer URL of a voter on another machine.
     """
 
     reports: Mapping[int, FoundingReport] = field(default_factory=dict)
     views: tuple[View, ...] = ()
     confirmed: Mapping[int, View] = field(default_factory=dict)
     dials: frozenset[Dial] = frozenset()
+    earlier_call: Dial | None = None
     has_listened: bool = True
     foreign_urls: tuple[str, ...] = ()
     occupied_url: str = ""
     failure: str = ""
     is_denied: bool = False
+    space: tuple[Space, ...] = ()
+    remote_url: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,11 +178,19 @@ def decide(applicant: Applicant, seen: Seen) -> Step:
         return Refuse(conflict)
     if seen.occupied_url:
         return Wait(f"another process answers at {seen.occupied_url}; a running member is not replaced")
+    if refusal := _check_quota(applicant, seen.space):
+        return refusal
     if own is None:
-        return _wait_for_place(applicant, view, None) or Add(view)
+        return _add(applicant, seen, view)
     if own.client_urls:
         return _replace(applicant, seen, view, own)
     return _adopt(applicant, seen, view, own)
+
+
+def has_smaller_quota(applicant: Applicant, space: Iterable[Space]) -> bool:
+    """Return whether a member reports a larger quota than ours."""
+    own = applicant.quota_bytes
+    return own >= 0 and any(one.quota_bytes < 0 or one.quota_bytes > own for one in space)
 
 
 def _without_cluster(applicant: Applicant, seen: Seen) -> Step:
@@ -187,9 +223,13 @@ def _find_founding_obstacle(cluster: Cluster, seen: Seen) -> str:
             f"--join has {', '.join(seen.foreign_urls)}, which is no client URL of a member in "
             "--initial-cluster or of one that waits to join, and may belong to a member with data"
         )
-    founders = {(cluster.id, member.id) for member in cluster.others}
-    if strangers := sorted({(dial.cluster_id, dial.caller) for dial in seen.dials} - founders):
-        return "member {1:x} of the earlier cluster {0:x} calls this member".format(*strangers[0])
+    if (call := seen.earlier_call) is not None:
+        return (
+            f"member {call.caller:x} of the earlier cluster {call.cluster_id:x} has called this member and "
+            "may have the data. If that is lost or not wanted, stop that member and restart this one"
+        )
+    if called := [one for one in cluster.others if seen.reports[one.id].was_called]:
+        return f"a member of an earlier cluster has called {_names(called)}"
     return "" if seen.has_listened else "members of an earlier cluster may still call"
 
 
@@ -216,11 +256,52 @@ def _find_conflict(applicant: Applicant, view: View, own: Member | None) -> str:
     return ""
 
 
+def _check_quota(applicant: Applicant, space: tuple[Space, ...]) -> Refuse | None:
+    """Refuse a quota that cannot hold the data, unless no member has a larger one.
+
+    Free pages count, because a member that receives the log instead of a snapshot grows to the same size.
+    """
+    size_bytes = max((one.size_bytes for one in space), default=0)
+    needed_bytes = size_bytes * (100 + QUOTA_MARGIN_PERCENT) // 100
+    is_known = any(one.quota_bytes for one in space)
+    if not 0 <= applicant.quota_bytes < needed_bytes or (
+        is_known and not has_smaller_quota(applicant, space)
+    ):
+        return None
+    return Refuse(
+        f"the quota of this member, {applicant.quota_bytes} bytes, is too small for the database of "
+        f"{size_bytes} bytes, and its NOSPACE alarm would stop all writes: set --quota-backend-bytes as on "
+        f"the other members, and to at least {needed_bytes}, or compact and defragment them first"
+    )
+
+
+def _check_peer_urls(applicant: Applicant, seen: Seen) -> Refuse | None:
+    for url in map(Url.parse, applicant.peer_urls):
+        flaw = find_flaw(url)
+        if not flaw and seen.remote_url and means_own_machine(url):
+            flaw = f"it does not lead to this machine from the member at {seen.remote_url}"
+        if flaw:
+            return Refuse(
+                f"this member would advertise the peer URL {url}, but {flaw}: set "
+                "--initial-advertise-peer-urls and --listen-peer-urls to an address that all members reach"
+            )
+    return None
+
+
 def _is_second_voter(view: View, own: Member | None) -> bool:
     """Return whether we are the unstarted one of two voters. Such a cluster has no quorum before we start."""
     if own is None or own.is_learner or own.client_urls:
         return False
     return len(_other_voters(view, own)) == 1
+
+
+def _add(applicant: Applicant, seen: Seen, view: View) -> Step:
+    return (
+        _check_peer_urls(applicant, seen)
+        or _wait_for_place(applicant, view, None)
+        or _wait_for_size(applicant, seen)
+        or Add(view)
+    )
 
 
 def _replace(applicant: Applicant, seen: Seen, view: View, old: Member) -> Step:
@@ -229,6 +310,7 @@ def _replace(applicant: Applicant, seen: Seen, view: View, old: Member) -> Step:
         _wait_for_health(seen, voters)
         or _wait_for_dials(seen, view, old, voters)
         or _wait_for_place(applicant, view, old)
+        or _wait_for_size(applicant, seen)
         or Remove(view, old)
     )
 
@@ -266,6 +348,15 @@ def _wait_for_place(applicant: Applicant, view: View, old: Member | None) -> Wai
     if len(learners) < applicant.learners_max:
         return None
     return Wait(f"--max-learners={applicant.learners_max} is reached; learners: {_names(learners) or 'none'}")
+
+
+def _wait_for_size(applicant: Applicant, seen: Seen) -> Step | None:
+    """Require a size before a change. A member that was added by hand may lack the credentials to read it."""
+    if seen.space or applicant.quota_bytes < 0:
+        return None
+    if seen.is_denied:
+        return Refuse(seen.failure)
+    return Wait(f"no member reports the size of its database: {seen.failure or 'Status fails'}")
 
 
 def _other_voters(view: View, own: Member) -> list[Member]:

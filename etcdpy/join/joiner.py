@@ -13,16 +13,18 @@ from etcdpy.cluster.founding import FoundingReport, Stage
 from etcdpy.config.validation import check_initial_cluster
 from etcdpy.http1.client import HttpClient
 from etcdpy.join.cluster_api import ClusterApi, describe_denial, is_denial
-from etcdpy.join.decision import Add, Adopt, Applicant, Found, Refuse, Remove, Wait, decide
+from etcdpy.join.decision import Add, Adopt, Applicant, Found, Refuse, Remove, Wait, decide, has_smaller_quota
 from etcdpy.join.founding import founding_cluster
 from etcdpy.join.survey import Survey
 from etcdpy.join.waiting_port import WaitingPort
 from etcdpy.peer.initial_cluster import is_version_reported, resolve_url
 from etcdpy.peer.port import local_address_of
+from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
 
 if TYPE_CHECKING:
     from etcdpy.cluster.bootstrap import Cluster
     from etcdpy.config.settings import Config
+    from etcdpy.join.decision import Seen
     from etcdpy.logs.logger import Logger
     from etcdpy.peer.tls import PeerTls
     from etcdpy.server.member import Member
@@ -40,7 +42,8 @@ async def find_place(config: Config, log: Logger, tls: PeerTls | None, root_pass
     """
     applicant, listed = await _read_settings(config)
     ids = (0, 0) if applicant.founding is None else (applicant.founding.id, applicant.founding.local.id)
-    port = WaitingPort(FoundingReport(Stage.EMPTY, *ids, config.client_urls, secrets.token_hex(16)), log, tls)
+    report = FoundingReport(Stage.EMPTY, *ids, config.client_urls, secrets.token_hex(16))
+    port = WaitingPort(report, log, tls, applicant.founding)
     local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
     async with AsyncExitStack() as stack:
         api = ClusterApi(config, root_password, log)
@@ -48,7 +51,13 @@ async def find_place(config: Config, log: Logger, tls: PeerTls | None, root_pass
         http = HttpClient(None if tls is None else tls.client_context, local_address)
         stack.push_async_callback(http.close)
         await stack.enter_async_context(port.serving(config))
-        return await _Steps(applicant, Survey(applicant, listed, api, http, port), api, http, log).run()
+        place = await _Steps(applicant, Survey(applicant, listed, api, http, port), api, http, log).run()
+    if isinstance(place, Found) and (config.join_password or config.join_password_file) and not root_password:
+        log.warn(
+            "--join has a password, but the new cluster has no users and no authentication",
+            hint="restore a backup if the data was lost; otherwise enable authentication",
+        )
+    return place
 
 
 async def promote(member: Member, log: Logger, root_password: str) -> None:
@@ -88,7 +97,10 @@ async def _read_settings(config: Config) -> tuple[Applicant, list[tuple[str, ...
         await asyncio.to_thread(check_advertised_urls, peer_urls, urls_by_name, config.name, resolve_url)
         peer_urls = founding.local.peer_urls
     listed: list[tuple[str, ...]] = [urls for name, urls in urls_by_name.items() if name != config.name]
-    applicant = Applicant(config.name, peer_urls, config.max_learners, founding, config.advertise_client_urls)
+    quota_bytes = config.quota_backend_bytes or QUOTA_BYTES_DEFAULT
+    applicant = Applicant(
+        config.name, peer_urls, config.max_learners, founding, config.advertise_client_urls, quota_bytes
+    )
     return applicant, listed
 
 
@@ -108,7 +120,8 @@ class _Steps:
 
     async def run(self) -> Found | Adopt:
         while True:
-            step = decide(self._applicant, await self._survey.look())
+            seen = await self._survey.look()
+            step = decide(self._applicant, seen)
             if isinstance(step, Refuse):
                 raise BootstrapError(step.reason)
             if isinstance(step, Wait):
@@ -119,10 +132,21 @@ class _Steps:
             elif not self._is_compatible:
                 await self._check_versions(step)
             elif isinstance(step, Adopt):
+                self._warn_about_quota(seen)
                 self._log.info("joining the cluster", **_ids(step.cluster))
                 return step
             else:
                 await self._change(step)
+
+    def _warn_about_quota(self, seen: Seen) -> None:
+        quota_bytes = self._applicant.quota_bytes
+        if has_smaller_quota(self._applicant, seen.space):
+            self._log.warn(
+                "another member has a larger quota; the smallest one limits the whole cluster",
+                quota_size_bytes=quota_bytes,
+            )
+        elif not seen.space and quota_bytes >= 0:
+            self._log.warn("could not check that the quota holds the data", quota_size_bytes=quota_bytes)
 
     async def _check_versions(self, step: Adopt | Add | Remove) -> None:
         """Check the cluster's version before anything is changed. A new cluster has none for a moment."""

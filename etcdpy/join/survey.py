@@ -13,6 +13,7 @@ from urllib.parse import quote
 
 from etcdpy.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
 from etcdpy.http1.name_lookups import find_addresses
+from etcdpy.join.addresses import is_elsewhere, means_own_machine
 from etcdpy.join.cluster_api import describe_denial, describe_failures, is_denial, valid_urls
 from etcdpy.join.decision import Seen, View
 from etcdpy.join.waiting_port import EMPTY_URLS
@@ -97,17 +98,30 @@ class Survey:
         occupied = [url for url, is_taken in zip(self._applicant.peer_urls, taken, strict=True) if is_taken]
         occupied += self._running_at([one for one in known if set(one.peer_urls) == own_urls])
         denial = next((one.error for one in joined if is_denial(one.error)), None)
+        space = await self._api.read_space(self.listings)
+        remote_url = await self._find_remote_url(voters)
         return Seen(
             reports=reports,
             views=tuple(view for view in views if view is not None),
             confirmed=_confirmed_views(voters, by_urls, {view.cluster_id for view in views if view}),
             foreign_urls=await self._find_foreign_urls(reports),
             dials=self._port.recent_dials(),
+            earlier_call=self._port.earlier_call,
             has_listened=has_listened,
             occupied_url=occupied[0] if occupied else "",
             failure=describe_failures(joined) if denial is None else describe_denial(denial),
             is_denied=denial is not None,
+            space=space,
+            remote_url=remote_url,
         )
+
+    async def _find_remote_url(self, voters: Iterable[Member]) -> str:
+        """Return a peer URL of a voter on another machine, if this member advertises a local one."""
+        if any(map(means_own_machine, valid_urls(self._applicant.peer_urls))):
+            for url in valid_urls(text for one in voters for text in one.peer_urls):
+                if await is_elsewhere(url):
+                    return url
+        return ""
 
     async def _ask_peer(self, urls: Urls) -> _Answer:
         report = await self._fetch_report(urls)
@@ -155,7 +169,7 @@ class Survey:
         """Return the URLs of `--join` that belong to no founder, and to no other member without data."""
         cluster = self._applicant.founding
         if cluster is None or any(one.id not in reports for one in cluster.others):
-            return tuple(self._api.join_urls)
+            return self._api.required_urls
         served: set[tuple[str, int]] = set()
         for member in cluster.members:
             urls = valid_urls(reports.get(member.id, self._port.report).client_urls)
@@ -164,7 +178,7 @@ class Survey:
         return tuple(
             [
                 url
-                for url in self._api.join_urls
+                for url in self._api.required_urls
                 if url not in self._port.empty_urls()
                 and served.isdisjoint((host, url.port) for host in await _addresses([url.host]))
             ]
@@ -191,6 +205,6 @@ async def _addresses(hosts: Iterable[str]) -> set[str]:
     for host in tuple(found):
         try:
             found.update(await find_addresses(host))
-        except (OSError, UnicodeError):
+        except OSError:
             continue
     return found

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from etcdpy.cluster import Url
+    from etcdpy.cluster.bootstrap import Cluster
     from etcdpy.cluster.founding import FoundingReport
     from etcdpy.config.settings import Config
     from etcdpy.http1.messages import Request
@@ -46,10 +47,22 @@ EMPTY_AGE_S_MAX = 10.0
 
 
 class WaitingPort:
-    """The peer port of a member without data."""
+    """The peer port of a member without data.
 
-    def __init__(self, report: FoundingReport, log: Logger, tls: PeerTls | None) -> None:
+    Args:
+        founding: the cluster that the member may found.
+
+    Attributes:
+        earlier_call: the first dial by a member outside of that cluster. It is kept, because a survivor
+            stops dialling when it is restarted or forced, and still has the data.
+    """
+
+    def __init__(
+        self, report: FoundingReport, log: Logger, tls: PeerTls | None, founding: Cluster | None = None
+    ) -> None:
         self.report = report
+        self.earlier_call: Dial | None = None
+        self._founders = set() if founding is None else {(founding.id, one.id) for one in founding.members}
         self._log = log
         self._tls = tls
         self._loop = asyncio.get_running_loop()
@@ -123,9 +136,16 @@ class WaitingPort:
             ids = (
                 parse_id(request.headers.get(name, "")) or 0 for name in (CLUSTER_ID, SERVER_FROM, RAFT_TO)
             )
-            self._dialled_at[Dial(*ids)] = self._loop.time()
+            self._record(Dial(*ids))
         request.abort()
         return None
+
+    def _record(self, dial: Dial) -> None:
+        self._dialled_at[dial] = self._loop.time()
+        is_stranger = bool(self._founders) and (dial.cluster_id, dial.caller) not in self._founders
+        if is_stranger and self.earlier_call is None:
+            self.earlier_call = dial
+            self.report = replace(self.report, was_called=True)
 
     def _log_error(self, error: Exception) -> None:
         self._log.error("failed to handle a request of a peer", error=repr(error))

@@ -20,6 +20,7 @@ from tests.conftest import ROOT
 
 VALUES = {
     "join": "http://a:2379,http://b:2379",
+    "join-optional-urls": "http://c:2379",
     "join-user": "admin",
     "join-password-file": "password",
     "join-cacert": "ca.pem",

@@ -11,7 +11,20 @@ import pytest
 from etcdpy.cluster import Member
 from etcdpy.cluster.bootstrap import Cluster
 from etcdpy.cluster.founding import FoundingReport, Stage
-from etcdpy.join.decision import Add, Adopt, Applicant, Dial, Found, Refuse, Remove, Seen, View, Wait, decide
+from etcdpy.join.decision import (
+    Add,
+    Adopt,
+    Applicant,
+    Dial,
+    Found,
+    Refuse,
+    Remove,
+    Seen,
+    Space,
+    View,
+    Wait,
+    decide,
+)
 
 CLUSTER = 0xC1
 
@@ -61,7 +74,16 @@ CASES = {
     "two URLs of one process": (founders(EMPTY_2, EMPTY_2), Wait, "has another --name"),
     "our URL is taken": (founders(EMPTY_2, EMPTY_3, occupied_url="u"), Wait, "answers at u"),
     "a silent URL of --join": (founders(EMPTY_2, EMPTY_3, foreign_urls=("u",)), Wait, "--join has u"),
-    "a later member calls": (founders(EMPTY_2, EMPTY_3, dials=dials(4)), Wait, "member 4 of the earlier"),
+    "a later member has called": (
+        founders(EMPTY_2, EMPTY_3, earlier_call=Dial(CLUSTER, 4, 1)),
+        Wait,
+        "4 of the earlier",
+    ),
+    "it has called another founder": (
+        founders(EMPTY_2, replace(EMPTY_3, was_called=True)),
+        Wait,
+        "called m3",
+    ),
     "it may still call": (founders(EMPTY_2, EMPTY_3, has_listened=False), Wait, "may still call"),
     "wrong credentials": (Seen(failure="refused", is_denied=True), Refuse, "refused"),
     "two clusters": (Seen(views=(OTHER_LIST, View(7, (M2,)))), Refuse, "different clusters: 7 and c1"),
@@ -114,12 +136,72 @@ def test_case(seen, kind, text):
         assert "no member answers at the URLs of --join" in alone.reason
 
 
+@pytest.mark.parametrize(
+    ("members", "change"),
+    [((M2, M3), Add), ((M1, M2, M3), Remove), ((unstarted(1, is_learner=True), M2, M3), Adopt)],
+)
+@pytest.mark.parametrize(
+    ("quota", "space", "fits"),
+    [
+        (1100, [Space(1000, 5000)], True),
+        (1099, [Space(1000, 5000)], False),
+        (900, [Space(10, 5000), Space(1000, 5000)], False),
+        (900, [Space(1000, -1)], False),
+        (900, [Space(1000)], False),  # etcd 3.5 reports no quota
+        (900, [Space(1000, 900), Space(1000, 5000)], False),
+        (900, [Space(1000, 900), Space(1000)], True),  # a full cluster can still be repaired
+        (-1, [Space(1000, 5000)], True),
+    ],
+)
+def test_quota_must_hold_the_data(members, change, quota, space, fits):
+    step = decide(replace(JOINER, quota_bytes=quota), running(*members, space=tuple(space)))
+    assert type(step) is (change if fits else Refuse)
+    assert fits or "at least 1100" in step.reason
+
+
+def test_cluster_is_not_changed_while_its_size_is_unknown():
+    applicant = replace(JOINER, quota_bytes=1000)
+    for members in ((M2, M3), (M1, M2, M3)):
+        assert "no member reports the size" in decide(applicant, running(*members)).reason
+        assert decide(applicant, running(*members, is_denied=True, failure="denied")) == Refuse("denied")
+    assert type(decide(applicant, running(unstarted(1), M2, M3, is_denied=True))) is Adopt
+
+
+@pytest.mark.parametrize(
+    "host",
+    [
+        "localhost",
+        "LocalHost.",
+        "a.localhost",
+        "127.0.1.1",
+        "127.1",
+        "[::1]",
+        "[::ffff:127.0.0.1]",
+        "0.0.0.0",
+    ],
+)
+def test_local_peer_url_is_refused_if_a_member_is_elsewhere(host):
+    applicant = replace(JOINER, peer_urls=(*M1.peer_urls, f"http://{host}:2380"))
+    assert type(decide(applicant, running(M2, M3))) is Add
+    step = decide(applicant, running(M2, M3, remote_url="http://m2:2380"))
+    assert type(step) is Refuse
+    assert f"http://{host}:2380, but it does not lead to this machine" in step.reason
+    assert type(decide(JOINER, running(M2, M3, remote_url="http://m2:2380"))) is Add
+
+
+@pytest.mark.parametrize(
+    "address", ["m1..svc:2380", ".svc:2380", f"{'a' * 64}:2380", "m1:0", "m1:", "m1:65536"]
+)
+def test_peer_url_that_nobody_can_use_is_refused(address):
+    assert type(decide(replace(JOINER, peer_urls=(f"http://{address}",)), running(M2, M3))) is Refuse
+
+
 def test_founding_needs_all_evidence():
     def answers(number):
         reports = [report(stage, number, cluster_id) for stage in Stage for cluster_id in (CLUSTER, 7)]
-        return [None, report(Stage.EMPTY, 8), *reports]
+        return [None, report(Stage.EMPTY, 8), replace(report(Stage.EMPTY, number), was_called=True), *reports]
 
-    callers = (dials(), dials(2), dials(4), frozenset({Dial(7, 2, 1)}))
+    callers = (None, Dial(CLUSTER, 4, 1))
     founded = 0
     for applicant, second, third, calls, has_listened, foreign, occupied, views in itertools.product(
         (JOINER, FOUNDER),
@@ -131,19 +213,19 @@ def test_founding_needs_all_evidence():
         ("", "u"),
         ((), (OTHER_LIST,)),
     ):
-        seen = founders(second, third, dials=calls, has_listened=has_listened, foreign_urls=foreign)
+        seen = founders(second, third, earlier_call=calls, has_listened=has_listened, foreign_urls=foreign)
         step = decide(applicant, replace(seen, occupied_url=occupied, views=views))
         may_found = (
             applicant is FOUNDER
             and second in (EMPTY_2, report(Stage.FOUNDED, 2))
             and third in (EMPTY_3, report(Stage.FOUNDED, 3))
-            and calls <= dials(2)
+            and calls is None
             and has_listened
             and not (foreign or occupied or views)
         )
         assert type(step) is (Found if may_found else Wait), (seen, step)
         founded += may_found
-    assert founded == 8
+    assert founded == 4
 
 
 OWN_ENTRIES = {

@@ -9,8 +9,10 @@ import sys
 import pytest
 
 from etcdpy.client import Client
+from etcdpy.cluster.founding import FOUNDING_PATH
 from tests.join.members import NO_DELAY, Members, killed_at
-from tests.support.programs import reference_kind
+from tests.support.programs import etcdpy_command, reference_kind
+from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
 # These tests mostly wait, like the others of the second group.
@@ -157,6 +159,33 @@ def test_member_that_joined_later_prevents_a_second_founding(cluster):
     cluster.run(founder, cluster.join(founder, later), cluster.initial(founder))
     cluster.wait_for(founder, "may belong to a member with data")
     assert not cluster.has_data(founder)
+
+
+def test_later_member_is_remembered_and_found_at_an_optional_url(cluster):
+    """The survivor stops calling when it is stopped, and when it is forced."""
+    *founders, later = cluster.members
+    flags = (cluster.join(*founders), cluster.initial(*founders), f"--join-optional-urls={later.url}")
+    first, second = founders
+    for member in founders:
+        cluster.run(member, *flags, command=("env", "ETCD_JOIN_PASSWORD=unused", *etcdpy_command()))
+    cluster.wait_for(first, "the new cluster has no users and no authentication")
+    cluster.run(later, cluster.join(first))
+    cluster.ready(*cluster.members)
+    with cluster.connect(later) as client:
+        client.put("kept", "1")
+
+    cluster.lose_data(*founders)
+    cluster.run(first, *flags)
+    eventually(lambda: '"was_called": true' in fetch(first.peer_url.partition("//")[2], FOUNDING_PATH).text)
+    cluster.kill(later)
+    cluster.run(second, *flags)
+    cluster.wait_for(first, "has called this member and may have the data")
+    cluster.wait_for(second, "a member of an earlier cluster has called m1")
+
+    cluster.run(later, "--force-new-cluster")
+    cluster.ready(*cluster.members)
+    with cluster.connect(second) as client:
+        assert client.get("kept").value == b"1"
 
 
 @slow

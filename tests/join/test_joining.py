@@ -7,7 +7,9 @@ import signal
 import pytest
 
 from etcdpy.client import Client
+from etcdpy.testing import namespaces
 from tests.join.members import NO_DELAY, PASSWORD, Members, killed_at
+from tests.support.groups import needs
 from tests.support.programs import built_kind
 from tests.support.waiting import eventually
 
@@ -140,6 +142,23 @@ def test_running_member_is_not_removed(tmp_path):
         cluster.kill(third)
         cluster.wait_for(twin, "no call from")
         assert cluster.voters(first) == before
+
+
+@needs(lambda: "" if namespaces.is_available() else "needs root and network namespaces")
+def test_loopback_is_advertised_only_to_members_on_the_same_machine(tmp_path):
+    with namespaces.Network() as network, Members(tmp_path, 3, NO_DELAY) as cluster:
+        first, remote, local = cluster.members
+        network.place([first])
+        remote.command_prefix, local.command_prefix = network.add().command, first.command_prefix
+        url = f"http://{first.peer_host}:{first.client_port}"
+        cluster.run(first, f"--listen-client-urls={url},{first.url}", f"--advertise-client-urls={url}")
+        cluster.ready(first)
+        cluster.run(remote, f"--join={url}")
+        assert cluster.ends_with(remote, "does not lead to this machine from the member at") == 1
+        assert set(cluster.voters(first)) == {"m1"}
+        cluster.run(local, f"--join={url}", "--quota-backend-bytes=1000000")
+        cluster.ready(local)
+        assert "another member has a larger quota" in cluster.log(local)
 
 
 @slow

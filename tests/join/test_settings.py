@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import shutil
 from dataclasses import replace
 
@@ -10,6 +11,7 @@ import pytest
 
 from etcdpy import config_check, embed
 from etcdpy.cluster import Member, Url
+from etcdpy.cluster.bootstrap import BootstrapError
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import UsageError, hide_secrets, load
 from etcdpy.config.validation import check
@@ -32,6 +34,8 @@ JOIN = "--join=http://127.0.0.1:1"
         ([JOIN, "--join-password", "s3cret"], "other users could read"),
         ([JOIN, "--join-user=root:s3cret"], "takes only a name"),
         ([JOIN, "--join-cert=a"], "must both be set"),
+        ([JOIN, "--join-optional-urls=http://root:s3cret@127.0.0.1:1"], "must not contain credentials"),
+        (["--join-optional-urls=http://127.0.0.1:1"], "needs --join"),
         ([JOIN, "--discovery-srv=localhost"], "cannot be combined with discovery"),
     ],
 )
@@ -53,11 +57,12 @@ def test_password_of_the_variable_is_not_shown():
     [
         (["--join-password-file=missing"], "missing: No such file"),
         (["--join-password-file=/dev/null"], "is empty"),
+        (["--join=http://a..b:1"], "cannot use http://a..b:1: the host name has an empty"),
         (["--join-user=admin"], "needs --join-password-file"),
         (["--join=https://127.0.0.1:1", "--join-cacert=missing"], "cannot use its TLS files: .*missing"),
     ],
 )
-def test_unusable_credentials(flags, error):
+def test_unusable_urls_and_credentials(flags, error):
     with pytest.raises(ConfigError, match=error):
         ClusterApi(load([JOIN, *flags], {}, []))
 
@@ -91,15 +96,46 @@ def test_credentials_go_only_to_advertised_urls_like_those_of_the_flag():
     assert api.usable_urls([Member(1, client_urls=urls)]) == ["https://b:2379"]
 
 
-def test_embedded_member_joins_but_not_with_a_database_whose_log_is_missing(tmp_path):
-    def settings(name, **changes):
-        urls = (Url(f"http://127.0.0.1:{free_ports(1)[0]}"),)
-        peers = {"listen_peer_urls": urls, "initial_advertise_peer_urls": urls}
-        return replace(Config.for_test(tmp_path / name), name=name, **peers, **changes)
+def member_settings(directory, name, **changes):
+    urls = (Url(f"http://127.0.0.1:{free_ports(1)[0]}"),)
+    peers = {"listen_peer_urls": urls, "initial_advertise_peer_urls": urls}
+    return replace(Config.for_test(directory / name), name=name, **peers, **changes)
 
+
+def test_member_with_a_small_quota_is_refused_before_it_is_added(tmp_path):
     async def scenario():
-        async with embed.member(settings("a")) as first:
-            config = settings("b", join=tuple(map(Url, first.client_urls)))
+        async with embed.member(member_settings(tmp_path, "a")) as first:
+            urls = tuple(map(Url, first.client_urls))
+            with pytest.raises(BootstrapError, match="10000 bytes, is too small for the database"):
+                await embed.start(
+                    member_settings(tmp_path, "b", join=urls, quota_backend_bytes=10_000), Logger.silent()
+                )
+            assert len(first.member.state.membership.members) == 1
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("password", ["", "s3cret"])
+@pytest.mark.parametrize(
+    "address", ["etcd-0..svc:2379", f"{'a' * 64}.svc:2379", "$(NAME).svc:2379", "127.0.0.1:99999"]
+)
+def test_unusable_advertised_url_counts_as_silent(address, password):
+    async def scenario():
+        api = ClusterApi(load([JOIN], {}, []), password)
+        try:
+            return await api.list_members([Url.parse(f"http://{address}")])
+        finally:
+            await api.close()
+
+    (listing,) = asyncio.run(scenario())
+    assert not listing.is_answered
+    assert re.search("the host name has|port must be", str(listing.error))
+
+
+def test_embedded_member_joins_but_not_with_a_database_whose_log_is_missing(tmp_path):
+    async def scenario():
+        async with embed.member(member_settings(tmp_path, "a")) as first:
+            config = member_settings(tmp_path, "b", join=tuple(map(Url, first.client_urls)))
             async with embed.member(config) as second:
                 assert [one.name for one in second.member.state.membership.voters] in (["a", "b"], ["b", "a"])
             shutil.rmtree(tmp_path / "b/member/wal")
