@@ -10,7 +10,7 @@
 All other settings are those of `etcdpy`: flags, and an `ETCD_*` variable for each flag. Unless they say
 otherwise, the data is in the volume, and clients are served at all addresses. Other images are also started
 with the program name as the first argument, which is dropped here. Any other program is run instead of the
-server.
+server. An empty variable counts as unset, with a warning where that removes a protection.
 """
 
 from __future__ import annotations
@@ -22,10 +22,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy import cli
+from etcdpy.config.flags import variable_of
 from etcdpy.text_input import BOM, read_password_file, unwrap
 
 if TYPE_CHECKING:
-    from collections.abc import MutableMapping, Sequence
+    from collections.abc import Mapping, MutableMapping, Sequence
 
 PASSWORD, PASSWORD_FILE = "ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"
 ALLOW_NONE = "ALLOW_NONE_AUTHENTICATION"
@@ -54,15 +55,36 @@ def main(argv: Sequence[str] | None = None) -> int:
         program = arguments.pop(0)
         if Path(program).name not in SERVER_NAMES:
             return exec_program(program, arguments)
+    warnings = find_empty_variables(arguments, os.environ)
     try:
         password = take_root_password(os.environ)
     except BadVariable as error:
         sys.stderr.write(f"{error}\n")
         return cli.EXIT_BAD_SETTINGS
     if unwrap(password) != password:
-        sys.stderr.write("warning: the quotes or spaces around the root password are part of it\n")
+        warnings.append("the quotes or spaces around the root password are part of it")
+    for warning in warnings:
+        sys.stderr.write(f"warning: {warning}\n")
     set_defaults(arguments, os.environ)
     return cli.main(arguments, root_password=password)
+
+
+def find_empty_variables(arguments: Sequence[str], environment: Mapping[str, str]) -> list[str]:
+    """Return warnings about variables that are set but empty, which templates cause by accident."""
+    values = {name.removeprefix(BOM): value.removesuffix("\r") for name, value in environment.items()}
+    empty = {name for name, value in values.items() if not unwrap(value.removeprefix(BOM))}
+    has_password = values.get(PASSWORD, "").removeprefix(BOM) or unwrap(values.get(PASSWORD_FILE, ""))
+    warnings = []
+    if not has_password and unwrap(values.get(ALLOW_NONE, "")).lower() not in YES:
+        warnings = [
+            f"{name} is empty, so a new cluster has no authentication; {ALLOW_NONE}=no refuses such a start"
+            for name in (PASSWORD, PASSWORD_FILE, ALLOW_NONE)
+            if name in empty
+        ]
+    for variable, value in missing_defaults(arguments, environment).items():
+        if variable in empty:
+            warnings.append(f"{variable} is empty, so the image's default is used: {value}")
+    return warnings
 
 
 def take_root_password(environment: MutableMapping[str, str]) -> str:
@@ -99,13 +121,16 @@ def take_root_password(environment: MutableMapping[str, str]) -> str:
 
 def set_defaults(arguments: Sequence[str], environment: MutableMapping[str, str]) -> None:
     """Set the variables of `DEFAULTS` for which there is neither a flag nor a value."""
+    environment.update(missing_defaults(arguments, environment))
+
+
+def missing_defaults(arguments: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the defaults that apply, by the names of their variables."""
     flags = {argument.lstrip("-").partition("=")[0] for argument in arguments}
     if "config-file" in flags or environment.get("ETCD_CONFIG_FILE"):
-        return  # the server would ignore them, with a warning
-    for name, value in DEFAULTS.items():
-        variable = "ETCD_" + name.replace("-", "_").upper()
-        if name not in flags and not environment.get(variable):
-            environment[variable] = value
+        return {}  # the server would ignore them, with a warning
+    defaults = {variable_of(name): value for name, value in DEFAULTS.items() if name not in flags}
+    return {variable: value for variable, value in defaults.items() if not environment.get(variable)}
 
 
 def exec_program(program: str, arguments: Sequence[str]) -> int:

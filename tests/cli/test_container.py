@@ -58,6 +58,31 @@ def test_defaults_are_not_set_beside_a_flag_or_a_variable() -> None:
     }
 
 
+@pytest.mark.parametrize(
+    ("environment", "warned"),
+    [
+        ({}, []),
+        ({"ETCD_ROOT_PASSWORD": ""}, ["ETCD_ROOT_PASSWORD"]),
+        ({"\ufeffETCD_ROOT_PASSWORD": "\r"}, ["ETCD_ROOT_PASSWORD"]),
+        ({"ETCD_ROOT_PASSWORD_FILE": '""'}, ["ETCD_ROOT_PASSWORD_FILE"]),
+        ({"ALLOW_NONE_AUTHENTICATION": ""}, ["ALLOW_NONE_AUTHENTICATION"]),
+        ({"ETCD_ROOT_PASSWORD": "", "ALLOW_NONE_AUTHENTICATION": "yes"}, []),
+        ({"ETCD_ROOT_PASSWORD": "", "ETCD_ROOT_PASSWORD_FILE": "file"}, []),
+        ({"ETCD_LISTEN_CLIENT_URLS": "", "ETCD_DATA_DIR": ""}, ["ETCD_LISTEN_CLIENT_URLS"]),
+    ],
+)
+def test_empty_variables_cause_warnings(environment: dict[str, str], warned: list[str]) -> None:
+    warnings = container.find_empty_variables(["--data-dir=/data"], environment)
+    assert [warning.split()[0] for warning in warnings] == warned
+
+
+def test_empty_password_is_accepted_with_a_warning() -> None:
+    done = subprocess.run(
+        [*MODULE, "--version"], capture_output=True, text=True, check=True, env={"ETCD_ROOT_PASSWORD": ""}
+    )
+    assert "warning: ETCD_ROOT_PASSWORD is empty, so a new cluster has no authentication" in done.stderr
+
+
 def test_password_is_read_from_a_file(tmp_path: Path) -> None:
     file = tmp_path / "password"
     file.write_text("from a file\n")
