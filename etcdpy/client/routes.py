@@ -14,7 +14,8 @@ import re
 import ssl
 import time
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
 
 import grpc
 import grpc.aio
@@ -23,6 +24,7 @@ from etcdpy.client import forks
 from etcdpy.client.errors import NotSent, error_from_rpc
 from etcdpy.client.settings import Tls
 from etcdpy.tls.settings import Setup, file_stamps
+from etcdpy.tls.watched_files import WatchedFiles
 
 if TYPE_CHECKING:
     from etcdpy.client.settings import Endpoint, Option, Settings
@@ -37,6 +39,11 @@ CHECK_INTERVAL_S: Final = 1.0
 # A replaced channel that cannot connect is closed after this time, when no call is about to use it any more.
 RETIRE_S: Final = 2.0
 _HANDSHAKE_FAILURE: Final = re.compile(r"(?i)\b(ssl|tls|tsi)[ _]|verification|peer name|empty address list")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WatchedTls(Tls):
+    """TLS settings for a proxy, whose event loop must not wait for the files. All of them are paths."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,7 +69,12 @@ class Routes:
         self._settings = settings
         self._tls = settings.tls or Tls()
         self._files = (self._tls.ca, self._tls.cert, self._tls.key)
-        self._stamps = file_stamps(self._files)
+        self._watched = None
+        if isinstance(self._tls, WatchedTls):
+            from etcdpy.tls.files import READ_BYTES_MAX  # `cryptography` is slow to import
+
+            self._watched = WatchedFiles([Path(str(one)) for one in self._files if one], READ_BYTES_MAX)
+        self._stamps = self._read_stamps()
         self._loaded: Tls | None = None
         """The last content of the files that could be used."""
         self._lock = forks.new_lock()
@@ -101,18 +113,31 @@ class Routes:
         if not endpoint.is_secure(self._settings.tls):
             return self._settings
         with self._lock:
-            self._loaded = self._loaded or self._tls.load()
+            self._loaded = self._loaded or self._load()
             return replace(self._settings, tls=self._loaded)
+
+    def _read_stamps(self) -> tuple[object, ...]:
+        """Return values that change with the files. A tunnel follows its files by itself."""
+        if self._watched is not None:
+            return self._watched.read()
+        return () if isinstance(self._tls, TunneledTls) else file_stamps(self._files)
+
+    def _load(self) -> Tls:
+        if self._watched is None:
+            return self._tls.load()
+        names = [name for name, one in zip(("ca", "cert", "key"), self._files, strict=True) if one]
+        contents: dict[str, Any] = dict(zip(names, self._watched.read(), strict=True))
+        return replace(self._tls, **contents).load()
 
     def take_outdated(self) -> set[Endpoint]:
         """Return the endpoints that need a new channel. Each is returned once."""
         with self._lock:
             self.check_at = time.monotonic() + CHECK_INTERVAL_S if self._stamps else math.inf
-            stamps = file_stamps(self._files)
+            stamps = self._read_stamps()
             if stamps != self._stamps:
                 # This fails while only one of certificate and key has been replaced.
                 with contextlib.suppress(OSError):
-                    loaded = self._tls.load()
+                    loaded = self._load()
                     if loaded != self._loaded:
                         self._outdated |= self._direct - self._tunnels.keys()
                     self._loaded, self._stamps = loaded, stamps

@@ -200,7 +200,7 @@ class HttpClient:
         host, _, port = address.rpartition(":")
         host = host.strip("[]")
         if scheme in ("https", "unixs"):
-            self._tls = self._tls or _default_context()
+            self._tls = self._tls or await asyncio.to_thread(_default_context)  # reads files
             options = {"ssl": self._tls, "server_hostname": host or "localhost"}
         if scheme.startswith("unix"):
             _, protocol = await loop.create_unix_connection(

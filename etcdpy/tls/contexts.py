@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextvars
 import ssl
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.tls import der, openssl
@@ -19,15 +20,16 @@ from etcdpy.tls.alerts import explain
 from etcdpy.tls.anchors import anchor_pem, choose_anchor
 from etcdpy.tls.certificates import BadCertificate
 from etcdpy.tls.chains import complete_chain
-from etcdpy.tls.files import read_authorities, read_key_pair, refuse_flaw
+from etcdpy.tls.files import READ_BYTES_MAX, read_authorities, read_key_pair, refuse_flaw
 from etcdpy.tls.identity import RevocationLists
 from etcdpy.tls.settings import BadTls, configure_protocol
 from etcdpy.tls.verifier import Verifier, now
+from etcdpy.tls.watched_files import WatchedFiles
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
-    from etcdpy.tls.settings import Setup
+    from etcdpy.tls.settings import FileContent, Setup
     from etcdpy.tls.verifier import Chain
 
 # Contexts for anchors: one for each issuing CA and each unusual leaf. A new one takes about a millisecond.
@@ -62,28 +64,39 @@ class ReloadingContext(ssl.SSLContext):
     If changed files cannot be used, for example because only one of two was replaced, the previous ones stay
     in use, and each handshake tries again. The constructor raises `BadTls`.
 
+    Args:
+        may_block: handshakes run in a thread that may wait for the files (see `WatchedFiles`).
+
     Attributes:
         server_name: if set, servers are verified against this name instead of their host names.
         delays_refusals: a refusal is raised only at the next step of the handshake. asyncio closes a failed
             connection without sending the alert that tells the other side why.
     """
 
-    def __new__(cls, setup: Setup, observer: Observer | None = None) -> ReloadingContext:
+    def __new__(
+        cls, setup: Setup, observer: Observer | None = None, *, may_block: bool = False
+    ) -> ReloadingContext:
         return super().__new__(cls, _protocol(setup))
 
-    def __init__(self, setup: Setup, observer: Observer | None = None) -> None:
+    def __init__(self, setup: Setup, observer: Observer | None = None, *, may_block: bool = False) -> None:
         self.setup = setup
         self.observer = observer or Observer()
         self.server_name = ""
         self.delays_refusals = False
         self._warnings: set[str] = set()
         self._reload_error = ""
-        self._stamps = setup.stamps()
+        sources = {"cert": setup.cert, "key": setup.key, "ca": setup.ca}
+        self._paths = {name: Path(one) for name, one in sources.items() if isinstance(one, str | Path)}
+        self._files = WatchedFiles(list(self._paths.values()), READ_BYTES_MAX, may_block=may_block)
+        self._contents = self._files.read()
+        # They are read only once, because they are many files on any mount.
+        use = der.CLIENT_AUTH if setup.is_server else der.SERVER_AUTH
+        self._system_cas = openssl.system_authorities(use) if setup.verifies and setup.ca is None else ()
         try:
             self._revocations = None if setup.crl is None else RevocationLists(setup.crl)
         except BadCertificate as error:
             raise BadTls(str(error)) from error
-        self._current = _Generation(setup, self._revocations, self._warn)
+        self._current = self._load(self._contents)
 
     def wrap_bio(
         self,
@@ -108,18 +121,23 @@ class ReloadingContext(ssl.SSLContext):
         """Return the enabled cipher suites."""
         return self._current.first.get_ciphers()
 
+    def _load(self, contents: Sequence[FileContent]) -> _Generation:
+        files: dict[str, Any] = dict(zip(self._paths, contents, strict=True))
+        return _Generation(replace(self.setup, **files), self._system_cas, self._revocations, self._warn)
+
     def _reload_if_changed(self) -> None:
-        stamps = self.setup.stamps()
-        if stamps == self._stamps:
+        contents = self._files.read()
+        if contents is self._contents:
+            self._reload_error = ""
             return
         try:
-            self._current = _Generation(self.setup, self._revocations, self._warn)
+            self._current = self._load(contents)
         except OSError as error:
             if str(error) != self._reload_error:
                 self._reload_error = str(error)
                 self.observer.reload_failed(self._reload_error)
         else:
-            self._stamps, self._reload_error = stamps, ""
+            self._contents, self._reload_error = contents, ""
             self.observer.reloaded()
 
     def _warn(self, flaw: str) -> None:
@@ -138,7 +156,11 @@ class _Generation:
     """
 
     def __init__(
-        self, setup: Setup, revocations: RevocationLists | None, warn: Callable[[str], None]
+        self,
+        setup: Setup,
+        system_cas: tuple[der.Certificate, ...],
+        revocations: RevocationLists | None,
+        warn: Callable[[str], None],
     ) -> None:
         self._setup = setup
         on_flaw = refuse_flaw if setup.has_strict_files else warn
@@ -151,9 +173,7 @@ class _Generation:
         if not setup.verifies:
             return
         use = der.CLIENT_AUTH if setup.is_server else der.SERVER_AUTH
-        trusted = (
-            openssl.system_authorities(use) if setup.ca is None else read_authorities(setup.ca, on_flaw, use)
-        )
+        trusted = system_cas if setup.ca is None else read_authorities(setup.ca, on_flaw, use)
         self.verifier = Verifier(setup, trusted, revocations, warn)
         self.first = self._create()
         openssl.load_authorities(self.first, trusted)

@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives import serialization
 
 from etcdpy.tls import der
 from etcdpy.tls.private_file import as_file
-from etcdpy.tls.settings import BadTls
+from etcdpy.tls.settings import BadTls, FileContent
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 # Larger than any bundle of authorities. A path such as /dev/zero must not fill the memory.
 FILE_BYTES_MAX = 16 << 20
+READ_BYTES_MAX = FILE_BYTES_MAX + 1
 _BEGIN = re.compile(rb"^-----BEGIN ([^\r\n-]+)-----[ \t]*\r?\n", re.MULTILINE)
 _HEADER = re.compile(rb"^.*:.*$", re.MULTILINE)
 # OpenSSL reads certificates with these labels, and Go does not.
@@ -145,26 +146,25 @@ class _PemFile:
         if "-----BEGIN " in self.path:  # the message must not show a key
             raise BadTls(f"the {kind} is PEM text where a path is expected; give the path of a file")
         self.name = f"the {kind} data" if isinstance(source, bytes) else f"{kind} file {source}"
-        self.data = source if isinstance(source, bytes) else self._read(Path(source))
+        self.data = source if isinstance(source, bytes) else self._read(source)
         if codecs.BOM_UTF8 + b"-----BEGIN " in self.data:
             self.warn("has a byte order mark, after which etcd skips a block", "save it as UTF-8 without BOM")
         self.blocks = _blocks(self.data.replace(codecs.BOM_UTF8, b""))
 
-    def _read(self, path: Path) -> bytes:
-        try:
-            with path.open("rb") as file:
-                data = file.read(FILE_BYTES_MAX + 1)
-        except FileNotFoundError as error:
-            where = "" if path.is_absolute() else f", which is relative to {Path.cwd()}"
-            raise MissingFile(f"{self.name} does not exist; check the path{where}") from error
-        except PermissionError as error:
+    def _read(self, source: str | Path | FileContent) -> bytes:
+        file = source if isinstance(source, FileContent) else FileContent.read(Path(source), READ_BYTES_MAX)
+        data = file.data
+        if isinstance(data, FileNotFoundError):
+            where = "" if file.path.is_absolute() else f", which is relative to {Path.cwd()}"
+            raise MissingFile(f"{self.name} does not exist; check the path{where}") from data
+        if isinstance(data, PermissionError):
             remedy = "let the user of this process read the file and enter its directories"
-            raise ForbiddenFile(f"{self.name} cannot be read: permission denied; {remedy}") from error
-        except IsADirectoryError as error:
-            raise self.error("is a directory", "give the path of the PEM file") from error
-        except (OSError, ValueError) as error:
-            reason = getattr(error, "strerror", None) or str(error)
-            raise self.error(f"cannot be read: {reason.lower()}", "check the path") from error
+            raise ForbiddenFile(f"{self.name} cannot be read: permission denied; {remedy}") from data
+        if isinstance(data, IsADirectoryError):
+            raise self.error("is a directory", "give the path of the PEM file") from data
+        if not isinstance(data, bytes):
+            reason = getattr(data, "strerror", None) or str(data)
+            raise self.error(f"cannot be read: {reason.lower()}", "check the path") from data
         if len(data) > FILE_BYTES_MAX:
             raise self.error(f"is larger than {FILE_BYTES_MAX >> 20} MiB", "give the path of the PEM file")
         return data

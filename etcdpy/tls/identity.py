@@ -18,11 +18,13 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from etcdpy.tls import der
 from etcdpy.tls.certificates import BadCertificate
 from etcdpy.tls.host_names import lower_ascii, matches_host
-from etcdpy.tls.settings import file_stamp
+from etcdpy.tls.watched_files import WatchedFiles
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
+
+    from etcdpy.tls.settings import FileContent
 
 COMMON_NAME_OID = b"\x55\x04\x03"
 # A complete PEM block, except for a revocation list with another label than ours.
@@ -97,9 +99,9 @@ class RevocationLists:
     """
 
     def __init__(self, path: Path) -> None:
-        self._path = path
-        self._stamp = file_stamp(path)
-        self._serials = _read_lists(path)
+        self._files = WatchedFiles([path])
+        (self._content,) = self._files.read()
+        self._serials = _read_lists(self._content)
         self._trusted: Sequence[der.Certificate] | None = None
         """The authorities that are in `_valid` and `_revoked`."""
         self._valid: list[der.Certificate] = []
@@ -122,10 +124,10 @@ class RevocationLists:
                 raise BadCertificate(f"CA certificate serial {issuer.serial:x} has been revoked")
 
     def _reload_if_changed(self) -> None:
-        stamp = file_stamp(self._path)
-        if stamp != self._stamp:
-            self._serials = _read_lists(self._path)
-            self._stamp, self._trusted = stamp, None
+        (content,) = self._files.read()
+        if content is not self._content:
+            self._serials = _read_lists(content)
+            self._content, self._trusted = content, None
 
     def _sort_authorities(self, trusted: Sequence[der.Certificate]) -> None:
         """Divide the trusted authorities into valid ones, and those that are revoked or below such a one."""
@@ -144,13 +146,12 @@ class RevocationLists:
         self._trusted, self._valid, self._revoked = trusted, valid, revoked
 
 
-def _read_lists(path: Path) -> dict[NameKey, set[int]]:
+def _read_lists(file: FileContent) -> dict[NameKey, set[int]]:
     """Return the revoked serial numbers by issuer. The file has one list in DER, or any number in PEM."""
-    try:
-        data = path.read_bytes()
-    except OSError as error:
-        reason = (error.strerror or str(error)).lower()
-        raise BadCertificate(f"cannot read the revocation list {path}: {reason}") from error
+    path, data = file.path, file.data
+    if not isinstance(data, bytes):
+        reason = (getattr(data, "strerror", None) or str(data)).lower()
+        raise BadCertificate(f"cannot read the revocation list {path}: {reason}") from data
     serials: dict[NameKey, set[int]] = {}
     try:
         blocks = der.decode_pem(data, "X509 CRL")

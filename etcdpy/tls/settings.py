@@ -10,8 +10,28 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+
+@dataclass(frozen=True, slots=True)
+class FileContent:
+    """The bytes of a file, or the error of reading it. In a message it stands for the path."""
+
+    path: Path
+    data: bytes | OSError | ValueError = field(repr=False)
+
+    @classmethod
+    def read(cls, path: Path, bytes_max: int = -1) -> FileContent:
+        try:
+            with path.open("rb") as file:
+                return cls(path, file.read(bytes_max))
+        except (OSError, ValueError) as error:
+            return cls(path, error.with_traceback(None))
+
+    def __str__(self) -> str:
+        return str(self.path)
+
+
 # The path of a file, or its content.
-Source = bytes | str | Path
+Source = bytes | str | Path | FileContent
 
 # Go's names of the TLS 1.2 cipher suites that OpenSSL supports. Those of TLS 1.3 cannot be selected, as in
 # Go.
@@ -90,10 +110,6 @@ class Setup:
     min_version: str = ""
     max_version: str = ""
     cipher_suites: Sequence[str] = ()
-
-    def stamps(self) -> Stamps:
-        """Return values that change when the certificate, key or CA file is replaced or rewritten."""
-        return file_stamps((self.cert, self.key, self.ca))
 
 
 def file_stamps(sources: Iterable[Source | None]) -> Stamps:

@@ -58,7 +58,7 @@ class Tunnel:
         *,
         is_lazy: bool = False,
     ) -> None:
-        self._context = ReloadingContext(setup, observer)
+        self._context = ReloadingContext(setup, observer, may_block=not is_lazy)
         self._is_lazy = is_lazy
         self._address = address
         self._name = name
