@@ -32,6 +32,7 @@ from etcdpy.config.sources import (
     parse_arguments,
 )
 from etcdpy.config.value_types import ConfigError
+from etcdpy.logs.line_queue import flush_all
 from etcdpy.logs.logger import Level, Logger, open_logger
 from etcdpy.logs.outputs import BadLogSetting
 
@@ -50,7 +51,13 @@ def main(argv: Sequence[str] | None = None, *, root_password: str = "") -> int:
     Args:
         root_password: a new cluster starts with authentication enabled and this password for root.
     """
-    arguments = list(sys.argv[1:] if argv is None else argv)
+    try:
+        return run_command(list(sys.argv[1:] if argv is None else argv), root_password)
+    finally:
+        flush_all()
+
+
+def run_command(arguments: list[str], root_password: str) -> int:
     if arguments and arguments[0] in SUBCOMMANDS:
         return run_proxy(arguments[0], arguments[1:])
     messages: list[DeferredLog] = []
@@ -115,6 +122,9 @@ def exit_with_message(text: str, code: int) -> int:
 
 
 def open_log(config: Config) -> Logger:
+    from etcdpy.memory import save_address_space  # slow to import
+
+    save_address_space()  # before the first thread, which is that of the log
     try:
         return Logger.from_config(config)
     except BadLogSetting as error:

@@ -7,8 +7,11 @@ import os
 import resource
 import signal
 import socket
+import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
+
+from etcdpy.logs.line_queue import flush_all, queue_standard_error
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -21,18 +24,44 @@ T = TypeVar("T")
 SIGNAL_NAMES = {signal.SIGINT: "interrupt", signal.SIGTERM: "terminated"}
 # OPEN_MAX. macOS reports an infinite hard limit, and may refuse a soft limit above this one.
 MACOS_DESCRIPTORS_MAX = 10_240
+# How long a process whose work has ended waits for threads, such as one in a name look-up that hangs.
+THREADS_WAIT_S = 3.0
 
 
 def run(program: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine on a new event loop, the fastest one that is installed."""
+    """Run a coroutine on a new event loop, the fastest one that is installed.
+
+    If a thread hangs after its end, the process exits: by the signal that the coroutine has returned, or
+    else with status 1.
+    """
+    queue_standard_error()
     try:
         import uvloop
 
         loop_factory: Callable[[], asyncio.AbstractEventLoop] = uvloop.new_event_loop
     except ImportError:
         loop_factory = asyncio.new_event_loop
-    with asyncio.Runner(loop_factory=loop_factory) as runner:
-        return runner.run(program)
+    result: T | None = None
+    watchdog = threading.Timer(THREADS_WAIT_S, lambda: _exit_now(result))
+    try:
+        with asyncio.Runner(loop_factory=loop_factory) as runner:
+            try:
+                result = runner.run(program)
+                if isinstance(result, signal.Signals):
+                    signal.signal(result, signal.SIG_DFL)  # the watchdog's thread may not do this
+                return result
+            finally:
+                with suppress(RuntimeError):  # no memory for a thread
+                    watchdog.start()
+    finally:
+        watchdog.cancel()
+
+
+def _exit_now(result: object) -> None:
+    flush_all()
+    if isinstance(result, signal.Signals):
+        os.kill(os.getpid(), result)
+    os._exit(0 if isinstance(result, signal.Signals) else 1)
 
 
 def stop_signal() -> asyncio.Future[signal.Signals]:
@@ -54,6 +83,7 @@ def end_by(which: signal.Signals) -> int:
 
     Returns the exit code for the first process of a container, which does not end by signals.
     """
+    flush_all()
     signal.signal(which, signal.SIG_DFL)
     os.kill(os.getpid(), which)
     return 0
@@ -74,7 +104,14 @@ def raise_descriptor_limit() -> None:
 def notify_init(log: Logger) -> None:
     """Notify systemd that the server is ready. Units with `Type=notify`, such as Debian's, wait for this."""
     log.info("notifying init daemon")
-    path = os.environ.get("NOTIFY_SOCKET", "")
+    if path := os.environ.get("NOTIFY_SOCKET", ""):
+        # Sending blocks while systemd's queue is full.
+        threading.Thread(target=_notify, args=(path, log), name="etcdpy-notify", daemon=True).start()
+    else:
+        _notify(path, log)
+
+
+def _notify(path: str, log: Logger) -> None:
     try:
         if path:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices:

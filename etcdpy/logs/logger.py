@@ -4,8 +4,8 @@ A line is a JSON object: level, ts, caller, msg, then the fields in the order of
 underscores (`member_id=1` becomes `"member-id":1`). `console` is zap's tab-separated format. The caller is
 the module and line of the code that logs, determined from its stack frame.
 
-A disabled level costs only one comparison. A line that cannot be written is dropped, because logging must not
-stop a member. There is no queue and no thread: each line is written immediately to the sinks in `outputs`.
+A disabled level costs only one comparison. Logging must not stop a server, so its lines pass through the
+queues of `line_queue`, and a line that cannot be written is dropped.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ from typing import TYPE_CHECKING, NoReturn
 
 from etcdpy.deprecated import add_aliases
 from etcdpy.durations import duration_text
-from etcdpy.logs.outputs import DEFAULT, BadLogSetting, Rotation, Sink, is_file, open_sink
+from etcdpy.logs.line_queue import LineQueue, stream_queue
+from etcdpy.logs.outputs import DEFAULT, BadLogSetting, Rotation, Sink, StreamSink, is_file, open_sink
 from etcdpy.redaction import hide_in_message
 
 if TYPE_CHECKING:
@@ -69,7 +70,7 @@ class Logger:
     def from_config(cls, config: Config) -> Logger:
         """Create the logger for the `--log-*` flags. Raises BadLogSetting."""
         rotation = Rotation.parse(config.log_rotation_config_json) if config.enable_log_rotation else None
-        return open_logger(config.log_outputs, config.log_level, config.log_format, rotation)
+        return open_logger(config.log_outputs, config.log_level, config.log_format, rotation, is_queued=True)
 
     @classmethod
     def silent(cls) -> Logger:
@@ -113,6 +114,7 @@ class Logger:
         raise SystemExit(1)
 
     def close(self) -> None:
+        """Give queued lines a moment to be written, and close the files."""
         for sink in self._sinks:
             sink.close()
 
@@ -122,11 +124,19 @@ class Logger:
             stack = stack_of(fields)
             if stack is not None:
                 fields = {**fields, "stacktrace": stack}
-        encoded = self._bound + self._encode_fields(fields)
-        line = self._console_line if self._console else self._json_line
-        data = line(level.name.lower(), caller, message, encoded).encode("utf-8", "backslashreplace")
+        data = self._encode_line(level, caller, message, fields)
         for sink in self._sinks:
             sink.write(data)
+
+    def describe_gap(self, lines: int) -> bytes:
+        """Return the line that reports lost lines. It is written at any level."""
+        message = "dropped log lines because the output was blocked or failed"
+        return self._encode_line(Level.WARN, find_caller(1), message, {"dropped_lines": lines})
+
+    def _encode_line(self, level: Level, caller: str, message: str, fields: dict[str, object]) -> bytes:
+        encoded = self._bound + self._encode_fields(fields)
+        line = self._console_line if self._console else self._json_line
+        return line(level.name.lower(), caller, message, encoded).encode("utf-8", "backslashreplace")
 
     def _encode_fields(self, fields: dict[str, object]) -> str:
         # In zap's console format the JSON has a space after each separator.
@@ -154,11 +164,25 @@ def open_logger(
     level: str = "info",
     log_format: str = "json",
     rotation: Rotation | None = None,
+    *,
+    is_queued: bool = False,
 ) -> Logger:
-    """Create a logger for these outputs. Raises BadLogSetting."""
+    """Create a logger for these outputs. Raises BadLogSetting.
+
+    Args:
+        is_queued: threads write the lines. Code on an event loop needs this.
+    """
     check_log_settings(outputs, level, log_format, rotation)
     sinks = [open_sink(output, rotation) for output in outputs or (DEFAULT,)]
-    return Logger(Level.parse(level), sinks, console=log_format == "console")
+    if not is_queued:
+        return Logger(Level.parse(level), sinks, console=log_format == "console")
+    queues = [
+        stream_queue(one.descriptor) if isinstance(one, StreamSink) else LineQueue(one) for one in sinks
+    ]
+    log = Logger(Level.parse(level), queues, console=log_format == "console")
+    for queue in queues:
+        queue.describe_gap = log.describe_gap
+    return log
 
 
 def check_log_settings(

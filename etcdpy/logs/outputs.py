@@ -10,9 +10,9 @@ compressed in a thread.
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
+import select
 import shutil
 import threading
 from dataclasses import dataclass
@@ -32,11 +32,18 @@ class BadLogSetting(ValueError):
 
 
 class Sink(Protocol):
-    """An output for complete lines. Its methods must not raise, because logging must not stop a member."""
+    """Takes complete lines. Its methods must not raise, because logging must not stop a member."""
 
-    def write(self, line: bytes) -> None: ...
+    def write(self, line: bytes) -> object: ...
 
     def close(self) -> None: ...
+
+
+class Output(Sink, Protocol):
+    """A sink that writes before it returns, and may therefore block."""
+
+    def write(self, line: bytes) -> bool:
+        """Return whether the line was written."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +92,7 @@ def is_file(output: str) -> bool:
     return output not in (DEFAULT, STDERR, STDOUT, JOURNAL)
 
 
-def open_sink(output: str, rotation: Rotation | None = None) -> Sink:
+def open_sink(output: str, rotation: Rotation | None = None) -> Output:
     if output == STDOUT:
         return StreamSink(1)
     if not is_file(output):
@@ -98,13 +105,13 @@ def open_sink(output: str, rotation: Rotation | None = None) -> Sink:
 
 
 class StreamSink:
-    """Standard output or standard error, without a buffer, so that no line is lost in a crash."""
+    """Standard output or standard error."""
 
     def __init__(self, descriptor: int) -> None:
-        self._descriptor = descriptor
+        self.descriptor = descriptor
 
-    def write(self, line: bytes) -> None:
-        write_all(self._descriptor, line)
+    def write(self, line: bytes) -> bool:
+        return write_all(self.descriptor, line)
 
     def close(self) -> None:
         """Do nothing: the standard streams stay open."""
@@ -116,9 +123,8 @@ class FileSink:
     def __init__(self, path: Path) -> None:
         self._descriptor: int | None = open_to_append(path)
 
-    def write(self, line: bytes) -> None:
-        if self._descriptor is not None:
-            write_all(self._descriptor, line)
+    def write(self, line: bytes) -> bool:
+        return self._descriptor is not None and write_all(self._descriptor, line)
 
     def close(self) -> None:
         descriptor, self._descriptor = self._descriptor, None
@@ -137,17 +143,16 @@ class RotatedFile:
         self._bytes = path.stat().st_size
         self._bytes_max = rotation.size_megabytes * MEGABYTE
 
-    def write(self, line: bytes) -> None:
+    def write(self, line: bytes) -> bool:
         with self._lock:
             if self._bytes and self._bytes + len(line) > self._bytes_max:
                 try:
                     self._rotate()
-                except OSError:
+                except (OSError, RuntimeError):  # the second if the thread of `compress` cannot start
                     # Continue with the large file, and try again after another `maxsize` megabytes.
                     self._bytes = 0
-            if self._descriptor is not None:
-                write_all(self._descriptor, line)
-                self._bytes += len(line)
+            self._bytes += len(line)
+            return self._descriptor is not None and write_all(self._descriptor, line)
 
     def close(self) -> None:
         with self._lock:
@@ -207,11 +212,16 @@ def open_to_append(path: Path) -> int:
     return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
 
-def write_all(descriptor: int, data: bytes) -> None:
-    """Write all data. Errors are ignored, because there is no other place to report them."""
-    with contextlib.suppress(OSError):
-        while data:
+def write_all(descriptor: int, data: bytes) -> bool:
+    """Write all data. Return False after an error."""
+    while data:
+        try:
             data = data[os.write(descriptor, data) :]
+        except BlockingIOError:  # another process has made a shared pipe non-blocking
+            select.select((), (descriptor,), ())
+        except OSError:
+            return False
+    return True
 
 
 def compress(path: Path) -> None:

@@ -3,6 +3,7 @@
 They are read from /proc on Linux. On other systems they are missing, as in the Go client library.
 """
 
+import functools
 import os
 import resource
 from collections.abc import Iterator
@@ -86,6 +87,7 @@ def _limit(which: int) -> int:
     return _UNLIMITED if soft == resource.RLIM_INFINITY else soft
 
 
+@functools.cache  # in some containers a FUSE daemon serves this file
 def _booted_at() -> int:
     for line in Path("/proc/stat").read_text().splitlines():
         if line.startswith("btime "):

@@ -43,7 +43,7 @@ def main(arguments: Sequence[str]) -> int:
 
 def start(arguments: Sequence[str], options: Options) -> None:
     """Run the gateway until a signal ends the process. Raises CommandError."""
-    log = open_logger()
+    log = open_logger(is_queued=True)
     log.info("Running: ", args=hide_in_arguments(sys.argv))
     process.run(_serve(options, log))
 

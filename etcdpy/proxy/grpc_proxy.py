@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from etcdpy import process
-from etcdpy.client.routes import TunneledTls
+from etcdpy.client.routes import TunneledTls, WatchedTls
 from etcdpy.client.settings import BadEndpoint, Settings, Tls
 from etcdpy.cluster.urls import BadUrl, Url
 from etcdpy.commandline.errors import CommandError
@@ -108,7 +108,7 @@ def main(arguments: Sequence[str]) -> int:
 
 def start(arguments: Sequence[str], options: Options) -> None:
     """Run the proxy until a signal stops it. Raises CommandError."""
-    log = open_logger(level="debug" if options.is_set("debug") else "info")
+    log = open_logger(level="debug" if options.is_set("debug") else "info", is_queued=True)
     check(options)
     try:
         port = read_port(options)
@@ -189,7 +189,9 @@ def read_settings(options: Options, port: Config, found: tuple[str, ...]) -> Pro
     """Return the settings for these endpoints. Raises OSError, BadCertificate, BadEndpoint, ValueError."""
     ca, cert, key = (path_or_none(options.text(name)) for name in ("cacert", "cert", "key"))
     verify = not options.is_set("insecure-skip-tls-verify")
-    tls = Tls(ca=ca, cert=cert, key=key, verify=verify) if ca or cert or key or not verify else None
+    tls: Tls | None = (
+        WatchedTls(ca=ca, cert=cert, key=key, verify=verify) if ca or cert or key or not verify else None
+    )
     is_strict = port.strict_certificates
     if is_strict and (tls is not None or any(url.startswith(("https:", "unixs:")) for url in found)):
         tls = TunneledTls(ca=ca, cert=cert, key=key, verify=verify)

@@ -85,7 +85,7 @@ class Tracing:
         flush.start()
         await asyncio.get_running_loop().run_in_executor(None, flush.join, FLUSH_SECONDS_MAX)
         if flush.is_alive():
-            self._exporter.shutdown()
+            Thread(target=self._exporter.shutdown, daemon=True).start()  # it may wait for the export
 
     def start_call(self, call: Call) -> Call:
         """Return the call to pass to the router: a `ServerCall` if it is sampled.

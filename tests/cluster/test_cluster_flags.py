@@ -135,7 +135,7 @@ def test_warning_apply_duration_logs_slow_requests(candidate: Kind, tmp_path: Pa
     with Server(candidate, tmp_path, ["--warning-apply-duration=1ns"]) as server:
         with Client(server.endpoint) as client:
             client.put(b"a", b"1")
-        assert '"apply request took too long"' in server.log_tail()
+        eventually(lambda: '"apply request took too long"' in server.log_tail())
         assert '"expected-duration":"1ns"' in server.log_tail()
 
 

@@ -81,6 +81,7 @@ def test_ports_and_proxy_accept_the_same_callers(request, tmp_path, maker):
         found = {
             name: [responds(port, case, how) for port, how in ports] for name, case in table.cases().items()
         }
+        server.stop()  # this flushes its log
         log = server.log
     is_ours = maker == "candidate"
     assert found == {

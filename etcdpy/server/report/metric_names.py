@@ -220,6 +220,7 @@ METRICS: Mapping[str, tuple[str, str]] = {
     "etcdpy_flags_info": ("gauge", "1, with the flags that `etcdpyctl doctor` checks as labels."),
     "etcdpy_history_info": ("gauge", "1, with the history id as a label. Absent if the member has none."),
     "etcdpy_history_mismatch": ("gauge", "1 for each peer that is refused because of its history id."),
+    "etcdpy_log_lines_dropped_total": ("counter", "Log lines that a blocked or failed output has lost."),
     "etcdpy_maintenance_actions_total": (
         "counter",
         "Actions that the member has taken by itself to keep its space.",

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.config.feature_gates import GATES, STAGES, enabled_stages
 from etcdpy.durations import duration_text
+from etcdpy.logs.line_queue import dropped_lines
 from etcdpy.metrics import Histogram, doubling, labels
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.apply.alarms import name_of
@@ -42,6 +43,7 @@ def member_families(member: Member, storage: RaftStorage, unix_s: float) -> Iter
     yield from _backend(member)
     yield from _space(member)
     yield from _log(member, storage)
+    yield single("etcdpy_log_lines_dropped_total", dropped_lines())
     yield from _old_store()
     yield from _deprecated(member)
 
