@@ -69,7 +69,7 @@ class DnsResolver:
         """Return the address of a host, preferably IPv4."""
         try:
             found = await asyncio.get_running_loop().getaddrinfo(host, port, proto=socket.IPPROTO_TCP)
-        except OSError as error:
+        except (OSError, UnicodeError) as error:
             raise LookupFailed(f"lookup {host}: {error}") from error
         found.sort(key=lambda one: one[0] != socket.AF_INET)
         return str(found[0][4][0]), port

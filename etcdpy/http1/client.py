@@ -219,6 +219,8 @@ class HttpClient:
                 raise
             except OSError as error:
                 errors.append(error)
+            except OverflowError:
+                raise OSError(f"address {port}: invalid port") from None
             else:
                 return protocol
         # A refusal says more than an address of a family that this machine does not have.

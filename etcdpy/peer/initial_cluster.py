@@ -201,6 +201,8 @@ def resolve_url(text: str) -> str:
     while True:
         try:
             found = socket.getaddrinfo(url.host, url.port, proto=socket.IPPROTO_TCP)
+        except UnicodeError as error:  # an empty or too long label
+            raise OSError(f"lookup {url.host}: {error}") from error
         except OSError:
             if time.monotonic() >= deadline:
                 raise

@@ -137,7 +137,7 @@ async def _resolve(host: str, purpose: str) -> list[str]:
         if not host:
             raise OSError("no host")
         found = await asyncio.get_running_loop().getaddrinfo(host, None, proto=socket.IPPROTO_TCP)
-    except OSError as error:
+    except (OSError, UnicodeError) as error:
         raise CommandError(f"failed to resolve {purpose} host: {host}") from error
     found.sort(key=lambda one: one[0] != socket.AF_INET)
     return [str(one[4][0]) for one in found]

@@ -125,7 +125,10 @@ class Tunnel:
         async with asyncio.timeout(self._timeout_s):
             if isinstance(address, str):
                 return await asyncio.open_unix_connection(address, ssl=context, server_hostname=self._name)
-            return await asyncio.open_connection(*address, ssl=context, server_hostname=self._name)
+            try:
+                return await asyncio.open_connection(*address, ssl=context, server_hostname=self._name)
+            except UnicodeError as error:  # an empty or too long label
+                raise OSError(f"invalid host name: {error}") from error
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writers = [writer]
