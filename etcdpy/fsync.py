@@ -12,7 +12,7 @@ import sys
 from threading import Event, Thread
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.systems import is_unix
+from etcdpy.systems import c_library, is_unix
 
 if _HAS_FCNTL := is_unix():  # `etcdpyctl` also runs on Windows
     import fcntl
@@ -114,7 +114,7 @@ def _write_piece(descriptor: int, start: int) -> bool:
         return False
     import ctypes  # slow to import, and rarely needed
 
-    write = ctypes.CDLL(None, use_errno=True).sync_file_range
+    write = c_library().sync_file_range
     if write(descriptor, ctypes.c_int64(start), ctypes.c_int64(PIECE_BYTES), _WRITE_AND_WAIT) == 0:
         return True
     number = ctypes.get_errno()

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import sys
 import time
-from typing import Final
+from functools import cache
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from ctypes import CDLL
 
 NEEDS_UNIX: Final = (
     "{} needs Linux or macOS; on Windows, run it in WSL or Docker. Only etcdpyctl and etcdpy.client run here."
@@ -23,3 +27,11 @@ def is_unix() -> bool:
     except ImportError:
         return False
     return sys.platform != "win32"
+
+
+@cache
+def c_library() -> CDLL:
+    """Return the C library. Each `CDLL` defines a class, which only the garbage collector can free."""
+    import ctypes  # slow to import, and rarely needed
+
+    return ctypes.CDLL(None, use_errno=True)

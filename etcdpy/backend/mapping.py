@@ -9,6 +9,8 @@ import os
 from pathlib import Path
 from typing import Final
 
+from etcdpy.systems import c_library
+
 MLOCK_ONFAULT: Final = 1
 
 
@@ -23,7 +25,7 @@ class Mapping:
         ranges = find_mappings(path)
         if not ranges:
             raise OSError(f"{path} is not in /proc/self/maps")
-        self._libc = ctypes.CDLL(None, use_errno=True)
+        self._libc = c_library()
         self._path = path
         self._start, self._end = ranges[0]
         self._locked_bytes = 0

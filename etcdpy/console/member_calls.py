@@ -67,17 +67,17 @@ class MemberCalls:
         if urls is None:
             raise RpcError(Code.NOT_FOUND, "etcdserver: member not found")
         await asyncio.to_thread(import_module, "etcdpy.client.async_transport")
-        error = RpcError(Code.UNAVAILABLE, "the member has not published its client URLs")
+        reason = "the member has not published its client URLs"
         for url in urls:
             begin = time.perf_counter()
             try:
                 text = await self._call(url, method, body, token)
             except _MayRepeat as raised:
-                error = raised
+                reason = raised.message
                 continue
             took_ms = 1000 * (time.perf_counter() - begin)
             return Response(200, text, JSON, {"Server-Timing": f"member;dur={took_ms:.1f}"})
-        raise error
+        raise RpcError(Code.UNAVAILABLE, reason)
 
     async def _call(self, url: str, method: str, body: bytes, token: str | None) -> str:
         """Return the response as JSON. Raises RpcError."""
@@ -97,7 +97,7 @@ class MemberCalls:
         try:
             return encode(await transport.send(Endpoint.parse(url), rpc, request, timeout_s, metadata))
         except (grpc.RpcError, EtcdError) as raised:
-            error = raised if isinstance(raised, EtcdError) else error_from_rpc(raised)
+            error = raised.with_traceback(None) if isinstance(raised, EtcdError) else error_from_rpc(raised)
         if error.code is grpc.StatusCode.UNAVAILABLE and self._transports.get(url) is transport:
             # The next call connects again, without a pause and with the certificates of that time.
             del self._transports[url]

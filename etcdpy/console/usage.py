@@ -36,7 +36,7 @@ async def scan_usage(
     finally:
         call.cancel()
     if call.status.code is not Code.OK:
-        raise call.status
+        raise RpcError(call.status.code, call.status.message)
     report = UsageResponse.FromString(call.take_messages()[-1]).report
     endpoint = f"{'https' if request.is_secure else 'http'}://{request.host}"
     user = ["--user=root"] if member.state.auth.is_enabled else []

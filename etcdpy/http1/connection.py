@@ -37,7 +37,7 @@ class ServerConnection(FlowControl):
         self._loop = server.loop
         self._on_closed = on_closed
         self.transport: asyncio.Transport
-        self._parser: HttpRequestParser | None = HttpRequestParser(self)
+        self._parser: HttpRequestParser | None = None  # only while connected: it is a reference cycle
         # State of the parser.
         self._heads = HeadRewriter()
         self._body_bytes_left = 0  # not positive for a chunked body
@@ -70,6 +70,7 @@ class ServerConnection(FlowControl):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Called by the event loop for a new connection."""
         self.transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
+        self._parser = HttpRequestParser(self)
         self._server.add(self)
 
     # Receiving.
@@ -373,7 +374,7 @@ class ServerConnection(FlowControl):
         if self._task is not None:
             self._task.cancel()
         self._requests.clear()
-        self._parser = self._receiving = None
+        self._parser = self._receiving = self._raw_body = None  # each refers to this connection
         self._server.remove(self)
         self._on_closed(self)
 

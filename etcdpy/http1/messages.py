@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
+from copy import copy
 from typing import TYPE_CHECKING, Any, NoReturn
 from urllib.parse import parse_qs, unquote
 
@@ -120,7 +121,7 @@ class Body:
         """
         while not self._pieces:
             if self._error is not None:
-                raise self._error
+                raise copy(self._error)  # the traceback refers to this body, so it must not be stored
             if self.is_complete:
                 return b""
             self._waiter = asyncio.get_running_loop().create_future()
@@ -154,9 +155,8 @@ class Body:
         return b"".join(pieces)
 
     def _fail_too_large(self, size: int) -> NoReturn:
-        error = BodyTooLarge(size)
-        self.fail(error)
-        raise error
+        self.fail(BodyTooLarge(size))
+        raise BodyTooLarge(size)
 
     @property
     def has_failed(self) -> bool:

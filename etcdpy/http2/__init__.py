@@ -62,9 +62,10 @@ Modules: `engine` (receiving) and `sender` (sending), `frames` (layout), `huffma
 `headers` (validation), `request_cache` (repeated requests), `stream_states`, `keepalive` (PING), `limits`.
 """
 
-from etcdpy.http2.engine import Engine, Handler
+from etcdpy.http2.engine import Engine
 from etcdpy.http2.errors import ConnectionFault, ErrorCode, StreamFault
 from etcdpy.http2.frames import PREFACE
+from etcdpy.http2.handler import Handler
 from etcdpy.http2.headers import HeaderList, PreparedHeaders, RequestHeaders
 from etcdpy.http2.hpack import prepare_headers
 from etcdpy.http2.limits import Limits

@@ -12,11 +12,12 @@ Faults of the peer never leave the engine as exceptions. A `StreamFault` becomes
 
 from collections.abc import Callable
 from math import inf
-from typing import Final, NoReturn, Protocol
+from typing import Final, NoReturn
 
 from etcdpy.http2 import frames
 from etcdpy.http2.errors import ConnectionFault, ErrorCode, StreamFault
 from etcdpy.http2.frames import DATA, HEADERS, RST_STREAM, STREAM_ID_MAX, WINDOW_MAX, WINDOW_UPDATE
+from etcdpy.http2.handler import Handler
 from etcdpy.http2.headers import Field, RequestHeaders, build_request, build_trailers
 from etcdpy.http2.hpack import Decoder
 from etcdpy.http2.keepalive import Keepalive, PingPolicy
@@ -39,26 +40,8 @@ BYTES_UNLIMITED: Final = 1 << 62
 _FrameMethod = Callable[[int, int, bytes, int, int], None]
 
 
-class Handler(Protocol):
-    """Callbacks for events. They may call the engine's sending methods, but must not raise."""
-
-    def on_headers(self, stream_id: int, headers: RequestHeaders, end_stream: bool) -> None:
-        """A new request has started; with `end_stream` it has no body."""
-
-    def on_request(self, stream_id: int, headers: RequestHeaders, data: bytes) -> None:
-        """A new request has arrived with its whole body. Replaces `on_headers` and the only `on_data`."""
-
-    def on_data(self, stream_id: int, data: bytes, end_stream: bool) -> None:
-        """The next part of the body has arrived. The last one may be empty."""
-
-    def on_trailers(self, stream_id: int, trailers: tuple[tuple[str, str], ...]) -> None:
-        """The request has ended with these trailers."""
-
-    def on_reset(self, stream_id: int, code: int) -> None:
-        """The stream has ended early, by a reset, an error of the peer, or the end of the connection."""
-
-    def on_writable(self, stream_id: int) -> None:
-        """The queue of a stream has shrunk to `Limits.writable_bytes` after it was longer."""
+def _ignore(*arguments: object) -> None:
+    """Replace the frame methods and the callbacks after the end of the connection."""
 
 
 class Engine(Sender):
@@ -67,12 +50,12 @@ class Engine(Sender):
     def __init__(self, handler: Handler, limits: Limits | None = None, *, now: float) -> None:
         limits = Limits() if limits is None else limits
         super().__init__(limits, handler.on_writable)
-        self._handler = handler
-        self._deliver_headers = handler.on_headers
-        self._deliver_data = handler.on_data
-        self._deliver_request = handler.on_request
-        self._now = self.received_at = now
-        self._started_at = now
+        self._deliver_reset: Callable[[int, int], None] = handler.on_reset
+        self._deliver_trailers: Callable[[int, tuple[tuple[str, str], ...]], None] = handler.on_trailers
+        self._deliver_headers: Callable[[int, RequestHeaders, bool], None] = handler.on_headers
+        self._deliver_data: Callable[[int, bytes, bool], None] = handler.on_data
+        self._deliver_request: Callable[[int, RequestHeaders, bytes], None] = handler.on_request
+        self._now = self.received_at = self._started_at = now
         self.closed = False
         """The connection has ended: write what `data_to_send` still returns, then close the transport."""
         self.fault: ConnectionFault | None = None
@@ -209,6 +192,10 @@ class Engine(Sender):
         """End all streams after the transport was closed; `on_reset` is called for each."""
         self.close(ErrorCode.CANCEL, "connection lost")
         self._output.clear()
+        # Break the reference cycles through the frame methods and the handler.
+        self._table = self._usual_table = self._block_table = ()
+        self._deliver_headers = self._deliver_data = self._deliver_request = _ignore
+        self._deliver_reset = self._deliver_trailers = self._on_writable = _ignore
 
     def receive_data(
         self,
@@ -295,14 +282,14 @@ class Engine(Sender):
 
     def _fail(self, fault: ConnectionFault) -> None:
         if not self.closed:
-            self.fault = fault
+            self.fault = ConnectionFault(fault.code, fault.reason)  # no traceback: it refers to the engine
             self._end_connection(fault.code, fault.reason)
 
     def _end_connection(self, code: ErrorCode, reason: str) -> None:
         self.closed = True
         self._pending_fault = None
         self._unparsed = b""
-        self._table = (self._ignore_frame,) * len(self._usual_table)
+        self._table = (_ignore,) * len(self._usual_table)
         self._write_control(frames.encode_goaway(self._last_stream_id, code, reason.encode()[:128]))
         self.resume_writing()  # try to send the GOAWAY even if the transport's buffer is full
         stream_ids = list(self._streams)
@@ -311,7 +298,7 @@ class Engine(Sender):
         self._streams.clear()
         self._ready.clear()
         for stream_id in stream_ids:
-            self._handler.on_reset(stream_id, code)
+            self._deliver_reset(stream_id, code)
 
     def _fail_stream(self, stream_id: int, code: ErrorCode, reason: str) -> None:
         """Reset a stream because of the peer's error. Too many such errors end the connection.
@@ -329,7 +316,7 @@ class Engine(Sender):
         stream = self._streams.pop(stream_id, None)
         if stream is not None:
             self._drop_queue(stream)
-            self._handler.on_reset(stream_id, code)
+            self._deliver_reset(stream_id, code)
 
     def _count_empty_frame(self) -> None:
         if not self._empty_frames.take(self._now):
@@ -375,9 +362,6 @@ class Engine(Sender):
         else:
             self.has_more = not self.closed
         return position
-
-    def _ignore_frame(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
-        """Ignore a frame that follows the end of the connection."""
 
     def _on_missing_settings(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> NoReturn:
         raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "the preface must end with SETTINGS")
@@ -653,7 +637,7 @@ class Engine(Sender):
             self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "trailers must end the stream")
         elif stream.content_bytes_left is None or self._count_content(stream_id, stream, 0, 1):
             stream.state = _HALF_CLOSED_REMOTE
-            self._handler.on_trailers(stream_id, trailers)
+            self._deliver_trailers(stream_id, trailers)
 
     def _refuse(self, stream_id: int) -> None:
         """Refuse a new stream. The peer may retry the request elsewhere (section 8.7)."""

@@ -138,23 +138,21 @@ class _ScheduledReader:
 
     async def read(self, size: int, /) -> bytes:
         result: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-        parts: list[bytes] = []
-
-        def step(missing: int) -> None:
-            if result.done():
-                return
-            try:
-                parts.append(self._reader.read(min(missing, STEP_BYTES)))
-            except Exception as error:  # noqa: BLE001  # raised again where the result is awaited
-                result.set_exception(error)
-                return
-            if parts[-1] and len(parts[-1]) < missing:
-                self._scheduler.add(partial(step, missing - len(parts[-1])))
-            else:
-                result.set_result(b"".join(parts))
-
-        self._scheduler.add(partial(step, size))
+        self._scheduler.add(partial(self._read_step, result, [], size))
         return await result
+
+    def _read_step(self, result: asyncio.Future[bytes], parts: list[bytes], missing: int) -> None:
+        if result.done():
+            return
+        try:
+            parts.append(self._reader.read(min(missing, STEP_BYTES)))
+        except Exception as error:  # noqa: BLE001  # raised again where the result is awaited
+            result.set_exception(error)
+            return
+        if parts[-1] and len(parts[-1]) < missing:
+            self._scheduler.add(partial(self._read_step, result, parts, missing - len(parts[-1])))
+        else:
+            result.set_result(b"".join(parts))
 
 
 class LocalMemberAdapter(PeerApi):

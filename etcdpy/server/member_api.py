@@ -7,6 +7,7 @@ here.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from etcdpy.auth import NO_USER, AuthError
@@ -319,30 +320,25 @@ class MemberApi:
 
     def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
         """Look up the remaining time of a lease at the leader."""
-        member = self._member
-
-        def forward() -> None:
+        if self._member.is_leader:
+            # A successor may have granted or revoked the lease.
+            self._member.confirm_read(partial(self._look_up_lease, request, done))
+        else:
             self._forwarding.lease_time_to_live(request, done)
 
-        def look_up(error: Exception | None) -> None:
-            if error is not None:
-                done(Result(error=error))
-            else:
-                self.at_leader(answer, forward, done)
-
-        def answer() -> None:
-            if request.keys and member.state.applier.is_busy:
-                member.when_caught_up(look_up)  # an unfinished entry may have detached some of the keys
-            else:
-                self._lease_time_to_live(request, done)
-
-        if member.is_leader:
-            member.confirm_read(look_up)  # a successor may have granted or revoked the lease
-        else:
-            forward()
+    def _look_up_lease(self, request: pb.LeaseTimeToLiveRequest, done: Done, error: Exception | None) -> None:
+        if error is not None:
+            done(Result(error=error))
+            return
+        forward = partial(self._forwarding.lease_time_to_live, request, done)
+        self.at_leader(partial(self._lease_time_to_live, request, done), forward, done)
 
     def _lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
         member = self._member
+        if request.keys and member.state.applier.is_busy:
+            # An unfinished entry may have detached some of the keys.
+            member.when_caught_up(partial(self._look_up_lease, request, done))
+            return
         lessor = member.state.lessor
         lease = lessor.lookup(request.ID)
         revision = member.state.store.revision

@@ -42,6 +42,9 @@ class Result:
         self.response = response
         self.error = error
         self.revision = revision
+        if error is not None:
+            # Tracebacks refer to the frames that hold this result. That cycle would keep the whole request.
+            error.__traceback__ = error.__context__ = error.__cause__ = None
 
 
 Done = Callable[[Result], None]

@@ -68,12 +68,13 @@ def find_tolerable_path(
             check_strength(path)
             flawed = flawed or (path, flaws)
         except BadCertificate as error:
-            search.refusal = error
+            search.refusal = str(error)
     if flawed is not None:
         return flawed
     issuer = der.name_text(sent[-1].issuer)
-    raise search.refusal or BadCertificate(
-        f'certificate {leaf} is signed by an unknown authority: "{issuer}" is not among the trusted CAs'
+    raise BadCertificate(
+        search.refusal
+        or f'certificate {leaf} is signed by an unknown authority: "{issuer}" is not among the trusted CAs'
     )
 
 
@@ -123,7 +124,7 @@ class _Search:
         self._trusted = trusted
         self._pools = ((trusted, True), (intermediates, False))
         self._candidates_left = CANDIDATES_MAX
-        self.refusal: BadCertificate | None = None
+        self.refusal = ""
 
     def extend(self, path: CertificatePath) -> Iterator[CertificatePath]:
         wanted = name_key(path[-1].issuer)
@@ -140,7 +141,7 @@ class _Search:
         try:
             check_signature(path[-1], issuer)
         except BadCertificate as error:
-            self.refusal = self.refusal or error  # says less than the refusal of a real issuer
+            self.refusal = self.refusal or str(error)  # says less than the refusal of a real issuer
             return False
         try:
             check_syntax(issuer)
@@ -149,9 +150,9 @@ class _Search:
             is_root = is_trusted and (issuer.version < 3 or is_unmarked_root(issuer, self._trusted))
             _check_authority(issuer, len(path) - 1, is_root)
         except BadCertificate as error:
-            self.refusal = error
+            self.refusal = str(error)
         except ValueError as error:
-            self.refusal = BadCertificate(f"certificate {issuer} is malformed: {error}")
+            self.refusal = f"certificate {issuer} is malformed: {error}"
         else:
             return True
         return False

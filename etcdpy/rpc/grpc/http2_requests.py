@@ -6,6 +6,7 @@ Browsers and curl use HTTP/2 over TLS, also for /health, /metrics and the JSON g
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.http1.messages import Body, Request
@@ -26,7 +27,7 @@ BUFFERED_BYTES = 64 * 1024
 class Http2Request(Request):
     """An HTTP request on an HTTP/2 stream."""
 
-    __slots__ = ("_connection", "_drained", "_has_ended", "_is_paused", "_stream_id", "_task")
+    __slots__ = ("_connection", "_drained", "_has_ended", "_stream_id", "_task")
 
     def __init__(self, connection: GrpcConnection, stream_id: int, headers: RequestHeaders) -> None:
         fields: dict[str, str] = {}
@@ -34,12 +35,11 @@ class Http2Request(Request):
             fields.setdefault(name, value)
         if headers.authority:
             fields["host"] = headers.authority
-        body = Body(headers.content_length, self._resume_body)
+        body = Body(headers.content_length, partial(_resume_body, connection, stream_id))
         target = escape_non_ascii(headers.path.encode("latin-1"))
         super().__init__(headers.method, target, fields, body, connection.transport)
         self._connection = connection
         self._stream_id = stream_id
-        self._is_paused = False
         self._has_ended = False
         self._drained = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
@@ -51,6 +51,7 @@ class Http2Request(Request):
 
     def _task_done(self, task: asyncio.Task[None]) -> None:
         self._has_ended = True
+        self._task = None  # the traceback of a cancelled task refers to this request
         self._connection.remove_http_request(self._stream_id)
 
     # Called by the connection.
@@ -61,15 +62,8 @@ class Http2Request(Request):
             self.body.feed(data)
         if end_stream:
             self.body.end()
-        elif self.body.buffered_bytes > BUFFERED_BYTES and not self._is_paused:
-            self._is_paused = True
+        elif self.body.buffered_bytes > BUFFERED_BYTES:
             self._connection.engine.pause_reading(self._stream_id)
-
-    def _resume_body(self) -> None:
-        if self._is_paused:
-            self._is_paused = False
-            self._connection.engine.resume_reading(self._stream_id)
-            self._connection.schedule_flush()
 
     def cancel(self) -> None:
         """Cancel the handler, because the stream was reset."""
@@ -122,3 +116,9 @@ class Http2Request(Request):
             await self._drained.wait()
         if self._has_ended:
             raise ConnectionResetError("the client has disconnected")
+
+
+def _resume_body(connection: GrpcConnection, stream_id: int) -> None:
+    """Reopen the window of a stream. A method would make a reference cycle between request and body."""
+    connection.engine.resume_reading(stream_id)
+    connection.schedule_flush()

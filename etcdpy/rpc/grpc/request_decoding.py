@@ -49,17 +49,17 @@ def decode_request(request_type: type[M], data: bytes) -> M:
     try:
         return request_type.FromString(data)
     except DecodeError as error:
-        refusal = error
+        reason = str(error)
     try:
         return request_type.FromString(_Rewriter(data).rewrite(request_type.DESCRIPTOR))
     except DecodeError as error:
-        refusal = error
+        reason = str(error)
     except (ValueError, IndexError):
         pass  # malformed in Go as well; protobuf's error says why
     # Protobuf's nesting limit is just above ours. Only its text distinguishes it from malformed bytes.
-    if "Depth" in str(refusal):
-        raise TxnTooDeep from refusal
-    raise refusal
+    if "Depth" in reason:
+        raise TxnTooDeep
+    raise DecodeError(reason)
 
 
 def discard_unknown_fields(request: Message) -> None:

@@ -92,6 +92,8 @@ class GatewayCall(Call):
         if self._status is None:
             self._status = status
             self._parts = []
+            # These are reference cycles between call and service.
+            self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
             self._count(status.code)
             self._readable.set()
             self._changed.set()

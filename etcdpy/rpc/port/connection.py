@@ -214,7 +214,8 @@ class Connection(asyncio.Protocol):
             self._is_in_engine = True
             self._engine.connection_lost()
             self._grpc.update_unread_bytes()
-            self._engine = None
+            self._grpc.batching_calls.clear()
+            self._engine = self._grpc = None  # reference cycles would keep the buffers until a collection
 
     @property
     def idle_since(self) -> float | None:

@@ -238,6 +238,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                 self._listener.reject(self._raw.get_extra_info("peername"), str(error or "EOF"))
             self._listener.port.remove(self)
         self._closed_at = self._opened_at
+        self._protocol = None  # a reference cycle would keep OpenSSL's buffers until a collection
 
     # Called by the port during the handshake.
 

@@ -7,6 +7,7 @@ and the revision that created it. So a former leader cannot act with a key that 
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import kv_pb2
@@ -149,7 +150,6 @@ class _CampaignCall:
         self._request = request
         self._leader = LeaderKey(name=request.name)
         self._header = pb.ResponseHeader()
-        self._deletions: DeletionWait | None = None
 
     def start(self, lease_id: int) -> None:
         """Write the candidate's key, unless it exists."""
@@ -171,7 +171,7 @@ class _CampaignCall:
             if not self._request.lease:
                 self._resign()
             return
-        call.on_cancel = self._on_cancel
+        call.on_cancel = self._resign
         if existing is not None and existing.value != self._request.value:
             value = self._request.value
             _proclaim(self._client, call, self._leader, value, lambda _: self._wait(), self._resign_and_fail)
@@ -182,8 +182,9 @@ class _CampaignCall:
         if self._call.closed:
             return
         prefix = key_prefix(self._request.name)
-        self._deletions = DeletionWait(self._client, self._call, prefix, self._leader.rev)
-        self._deletions.start(self._elected, self._call.fail)
+        deletions = DeletionWait(self._client, self._call, prefix, self._leader.rev)
+        self._call.on_cancel = partial(self._on_cancel, deletions)
+        deletions.start(self._elected, self._call.fail)
 
     def _elected(self) -> None:
         message = CampaignResponse(header=self._header, leader=self._leader)
@@ -194,9 +195,8 @@ class _CampaignCall:
             self._resign()
             self._call.fail(error)
 
-    def _on_cancel(self) -> None:
-        if self._deletions is not None:
-            self._deletions.cancel()
+    def _on_cancel(self, deletions: DeletionWait) -> None:
+        deletions.cancel()
         self._resign()
 
     def _resign(self) -> None:

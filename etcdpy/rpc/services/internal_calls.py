@@ -58,17 +58,19 @@ class InternalCall(Call):
     def cancel(self) -> None:
         """End the call. No callback is called afterwards."""
         if not self._closed:
-            self._closed = True
-            if self.on_cancel is not None:
-                self.on_cancel()
+            on_cancel = self.on_cancel
+            self.finish()
+            if on_cancel is not None:
+                on_cancel()
 
     # The interface of Call, used by the called service.
 
     def reply(self, message: bytes) -> None:
         """Receive the response of a unary call."""
         if not self._closed:
-            self._closed = True
-            self._on_response(message)
+            on_response = self._on_response
+            self.finish()
+            on_response(message)
 
     def send(self, message: bytes) -> None:
         """Receive one message of a stream."""
@@ -77,13 +79,19 @@ class InternalCall(Call):
 
     def finish(self) -> None:
         """Receive the end of a stream."""
+        if self._closed:
+            return
         self._closed = True
+        # These are reference cycles with the two services.
+        self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
+        del self._on_response, self._on_error
 
     def fail(self, error: RpcError) -> None:
         """Receive an error, which ends the call."""
         if not self._closed:
-            self._closed = True
-            self._on_error(RpcError(Code.UNKNOWN, error.message))
+            on_error = self._on_error
+            self.finish()
+            on_error(RpcError(Code.UNKNOWN, error.message))
 
     def pause_reading(self) -> None:
         """Do nothing: the only request has been read already."""

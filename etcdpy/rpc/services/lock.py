@@ -7,6 +7,7 @@ when its lease expires.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
@@ -70,7 +71,6 @@ class _Acquisition:
         self._call = call
         self._request = request
         self._key = b""
-        self._deletions: DeletionWait | None = None
 
     def start(self, lease_id: int) -> None:
         """Write the waiter's key, unless it exists, and read the key of the holder."""
@@ -95,9 +95,9 @@ class _Acquisition:
         if not owners or owners[0].create_revision == revision:
             self._reply(response.header)
             return
-        self._deletions = DeletionWait(self._client, call, key_prefix(self._request.name), revision)
-        call.on_cancel = self._on_cancel
-        self._deletions.start(self._check_key, self._release_and_fail)
+        deletions = DeletionWait(self._client, call, key_prefix(self._request.name), revision)
+        call.on_cancel = partial(self._on_cancel, deletions)
+        deletions.start(self._check_key, self._release_and_fail)
 
     def _check_key(self) -> None:
         """Check that the waiter's own key still exists: its lease may have expired while it waited."""
@@ -118,9 +118,8 @@ class _Acquisition:
             self._release()
             self._call.fail(error)
 
-    def _on_cancel(self) -> None:
-        if self._deletions is not None:
-            self._deletions.cancel()
+    def _on_cancel(self, deletions: DeletionWait) -> None:
+        deletions.cancel()
         self._release()
 
     def _release(self) -> None:

@@ -99,7 +99,10 @@ class V2Api:
             request.Method = "QGET"
         result = await propose(self._member, request)
         if result.error is not None:
-            raise result.error
+            try:
+                raise result.error
+            finally:
+                del result  # the traceback refers to this frame
         assert isinstance(result, V2Result), result
         assert result.event is not None, f"{request.Method} without an event"
         return result.event

@@ -1,0 +1,72 @@
+"""Runs `etcdpy` with the garbage collector switched off, and reports on its memory.
+
+Each line on standard input is answered with a line of JSON: `cycles` describes the reference cycles that have
+become garbage since the last report, and `objects` counts the live objects by type.
+"""
+
+from __future__ import annotations
+
+import gc
+import json
+import sys
+from collections import Counter
+from threading import Thread
+
+from etcdpy import cli
+
+
+def name_of(one: object) -> str:
+    if isinstance(one, type(sys._getframe())):
+        return f"frame {one.f_code.co_qualname}"
+    name = getattr(one, "__qualname__", None) if callable(one) else None
+    return f"{type(one).__qualname__} {name}" if name else type(one).__qualname__
+
+
+def describe_cycles(garbage: list[object]) -> list[str]:
+    """Return the shortest cycle through each kind of object that is part of one."""
+    names = {id(one): name_of(one) for one in garbage}
+    edges = {id(one): [id(to) for to in gc.get_referents(one) if id(to) in names] for one in garbage}
+    found: dict[frozenset[str], str] = {}
+    tries: Counter[str] = Counter()
+    for start, name in names.items():
+        tries[name] += 1
+        if tries[name] <= 20 and (cycle := shortest_cycle(edges, start)):
+            path = [names[one] for one in cycle]
+            found.setdefault(frozenset(path), " -> ".join(path))
+    minimal = [text for kinds, text in found.items() if not any(other < kinds for other in found)]
+    return sorted(minimal, key=len) or sorted(set(names.values()))
+
+
+def shortest_cycle(edges: dict[int, list[int]], start: int) -> list[int]:
+    paths, seen = [[start]], {start}
+    for path in paths:
+        for target in edges[path[-1]]:
+            if target == start:
+                return path
+            if target not in seen:
+                seen.add(target)
+                paths.append([*path, target])
+    return []
+
+
+def report() -> dict[str, object]:
+    gc.set_debug(gc.DEBUG_SAVEALL)
+    gc.collect()
+    gc.set_debug(0)
+    cycles = describe_cycles(gc.garbage)
+    gc.garbage.clear()
+    gc.collect()
+    return {"cycles": cycles, "objects": Counter(type(one).__qualname__ for one in gc.get_objects())}
+
+
+def serve_reports() -> None:
+    for _ in sys.stdin:
+        sys.stdout.write(json.dumps(report()) + "\n")
+        sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    gc.disable()
+    gc.enable = lambda: None
+    Thread(target=serve_reports, daemon=True).start()
+    sys.exit(cli.main())
