@@ -214,4 +214,5 @@ def _json_letter(letter: str) -> str:
     number = ord(letter)
     if number in INVALID_BYTES:
         return r"\ufffd"
-    return f"\\u{number:04x}" if number < 0x20 or letter in "<>&\u2028\u2029" else letter
+    is_control = number < 0x20 or 0x80 <= number < 0xA0  # Go leaves the second kind, which terminals obey too
+    return f"\\u{number:04x}" if is_control or letter in "<>&\u2028\u2029" else letter

@@ -7,9 +7,7 @@ from __future__ import annotations
 
 import random
 import statistics
-import sys
 import time
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
@@ -22,11 +20,14 @@ from etcdpy.commandline.go_text import quote
 from etcdpy.ctl.client import go_error_text, open_client
 from etcdpy.ctl.key_ranges import prefix_end
 from etcdpy.ctl.printer import write
+from etcdpy.doctor.sockets import Dialer
+from etcdpy.escaping import printable
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
+    from etcdpy.client.settings import Settings
     from etcdpy.commandline.parser import Options
     from etcdpy.ctl.client import CommandClient
 
@@ -186,12 +187,11 @@ def datascale(arguments: Sequence[str], options: Options) -> None:
     half = SCALE_PAIR_BYTES // 2
     test = LoadTest(client, options.text("prefix"), clients, (half, half))
     test.check_prefix_is_unused("")
-    endpoint = client.settings.endpoints[0]
-    before = _read_memory_bytes(endpoint, "before")
+    before = _read_memory_bytes(client.settings, "before")
     work = f"{count} key-value pairs, {SCALE_PAIR_BYTES} bytes per key-value, {clients} concurrent clients"
     write(f"Start data scale check for work load [{work}].\n")
     test.run(0.0 for _ in range(count))
-    after = _read_memory_bytes(endpoint, "after")
+    after = _read_memory_bytes(client.settings, "after")
     test.clean_up(options)
     if test.report_errors():
         raise CommandError("", EXIT_ERROR)
@@ -199,22 +199,18 @@ def datascale(arguments: Sequence[str], options: Options) -> None:
     write(f"PASS: Approximate system memory used : {used:.2f} MB.\n")
 
 
-def _read_memory_bytes(endpoint: str, when: str) -> float:
-    """Return the resident memory from the server's metrics. Raises CommandError."""
-    parsed = Endpoint.parse(endpoint)
-    url = f"{parsed.scheme or 'http'}://{parsed.target}/metrics"
-    # Like the gRPC connection, this one uses no proxy.
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+def _read_memory_bytes(settings: Settings, when: str) -> float:
+    """Return the resident memory from the metrics of the first endpoint. Raises CommandError."""
+    dialer = Dialer(Endpoint.parse(settings.endpoints[0]), settings.tls, CLEANUP_TIMEOUT_SECONDS)
     text = ""
     try:
-        with opener.open(url, timeout=CLEANUP_TIMEOUT_SECONDS) as response:
-            text = response.read().decode()
+        text = dialer.get("/metrics", CLEANUP_TIMEOUT_SECONDS).text
     except OSError as error:
-        write(f"fetch error: {error}\n")
+        write(f"fetch error: {printable(str(error))}\n")
     for line in text.splitlines():
         if line.startswith(MEMORY_METRIC):
             return float(line.removeprefix(MEMORY_METRIC))
     if text:
-        sys.stdout.write(f"could not find: {MEMORY_METRIC}\n")
+        write(f"could not find: {MEMORY_METRIC}\n")
     write(f"FAIL: Could not read {MEMORY_METRIC} {when} the put operations.\n")
     raise CommandError("", EXIT_ERROR)

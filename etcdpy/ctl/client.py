@@ -31,6 +31,7 @@ from etcdpy.ctl.log_lines import log_line
 from etcdpy.ctl.printer import Printer, write
 from etcdpy.ctl.standard_input import read_line
 from etcdpy.durations import duration_text
+from etcdpy.escaping import printable
 from etcdpy.redaction import hide_in_setting, looks_secret
 from etcdpy.text_input import BOM, as_argument
 
@@ -98,6 +99,12 @@ class CommandClient:
     def command_timeout(self) -> float:
         """Timeout in seconds for calls that are expected to be short."""
         return self.options.seconds("command-timeout")
+
+    @property
+    def chosen_timeout(self) -> float | None:
+        """Timeout in seconds for long calls, which have one only if the flag or its variable is set."""
+        is_set = "command-timeout" in self.options.given or os.environ.get(variable_name("command-timeout"))
+        return self.command_timeout if is_set else None
 
     def call(
         self,
@@ -338,11 +345,11 @@ def read_password(prompt: str, *, keep_mark: bool = False) -> str:
 
 
 def go_error_text(error: EtcdError) -> str:
-    """Return the message that etcd's Go client has for an error."""
+    """Return the message that etcd's Go client has for an error. The server's text is escaped."""
     from etcdpy.client.errors import DeadlineExceeded, NotSent
 
     if error.text.startswith("etcdserver: "):
-        return error.text
+        return printable(error.text)
     if isinstance(error, DeadlineExceeded | NotSent):
         return "context deadline exceeded"
     name: Any = error.code.name
@@ -351,4 +358,4 @@ def go_error_text(error: EtcdError) -> str:
     if match := TOO_LARGE.search(text):
         verb = "trying to send" if match[1] == "Sent" else "grpc: received"
         text = f"{verb} message larger than max ({match[2]})"
-    return f"rpc error: code = {code} desc = {text}"
+    return f"rpc error: code = {code} desc = {printable(text)}"

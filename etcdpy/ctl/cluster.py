@@ -9,6 +9,7 @@ from etcdpy.commandline.go_text import parse_uint, quote
 from etcdpy.ctl import responses
 from etcdpy.ctl.client import open_client
 from etcdpy.ctl.printer import write
+from etcdpy.escaping import printable
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -179,5 +180,5 @@ def _downgrade(
 
     client = open_client(options)
     response = client.call(rpcs.DOWNGRADE, pb.DowngradeRequest(action=action, version=version))
-    text = f"Downgrade {verb} success, cluster version {response.version}"
+    text = f"Downgrade {verb} success, cluster version {printable(response.version)}"
     client.printer.show(responses.confirmation(response, text, has_fields=False))

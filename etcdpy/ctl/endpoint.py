@@ -16,6 +16,7 @@ from etcdpy.ctl.client import go_error_text, open_client
 from etcdpy.ctl.fields_format import alarm_name
 from etcdpy.ctl.printer import write
 from etcdpy.durations import duration_text
+from etcdpy.escaping import printable
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -38,7 +39,8 @@ def _select_endpoints(client: CommandClient) -> tuple[str, ...]:
     except EtcdError as error:
         text = f"failed to fetch endpoints from etcd cluster member list: {go_error_text(error)}"
         raise CommandError(text) from error
-    return tuple(url for member in response.members for url in member.clientURLs)
+    # A URL with control characters leads nowhere, and is printed in the error.
+    return tuple(printable(url) for member in response.members for url in member.clientURLs)
 
 
 def health(arguments: Sequence[str], options: Options) -> None:

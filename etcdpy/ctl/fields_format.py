@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.commandline.go_text import quote
+from etcdpy.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -177,7 +178,7 @@ def endpoint_status(results: list[EndpointStatus], in_hex: bool) -> Iterator[str
         yield f'"IsLearner" : {_bool_text(status.isLearner)}'
         yield f'"RaftIndex" : {status.raftIndex}'
         yield f'"RaftAppliedIndex" : {status.raftAppliedIndex}'
-        yield f'"Errors" : [{" ".join(status.errors)}]'
+        yield f'"Errors" : [{printable(" ".join(status.errors))}]'
         yield f'"Endpoint" : {quote(result.endpoint)}'
         yield f'"DowngradeTargetVersion" : {quote(status.downgradeInfo.targetVersion)}'
         yield f'"DowngradeEnabled" : {_bool_text(status.downgradeInfo.enabled)}'

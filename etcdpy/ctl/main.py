@@ -16,6 +16,7 @@ from etcdpy.commandline.help import flag_lines, help_text, usage_text
 from etcdpy.commandline.parser import HelpRequested, Invocation, Options, UsageError, parse
 from etcdpy.ctl.commands import ROOT
 from etcdpy.ctl.connection_log import forget_failures, write_causes
+from etcdpy.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -44,7 +45,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     except CommandError as error:
         write_causes()
         if str(error):
-            sys.stderr.write(f"Error: {error}\n")
+            sys.stderr.write("Error: " + printable(str(error), keep="\n\t") + "\n")
         return error.code
     except UnicodeEncodeError:
         # The exception would quote a password.

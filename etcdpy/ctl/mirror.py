@@ -13,6 +13,7 @@ from etcdpy.ctl.client import create_client, go_error_text, open_client, read_cr
 from etcdpy.ctl.key_ranges import prefix_end
 from etcdpy.ctl.printer import write
 from etcdpy.ctl.streams import ResumingWatch
+from etcdpy.escaping import printable
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -72,7 +73,7 @@ class Mirror:
         try:
             for response in watch.responses():
                 if response.canceled:
-                    text = TEXT_COMPACTED if response.compact_revision else response.cancel_reason
+                    text = TEXT_COMPACTED if response.compact_revision else printable(response.cancel_reason)
                     raise CommandError(text)
                 for operations in self._transactions(response.events):
                     self._target.call(rpcs.TXN, pb.TxnRequest(success=operations), no_timeout=True)

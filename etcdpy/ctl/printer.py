@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.commandline.errors import EXIT_BAD_FEATURE, EXIT_ERROR, CommandError
 from etcdpy.commandline.go_text import json_text
 from etcdpy.commandline.table import table_text
+from etcdpy.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -68,7 +69,8 @@ class Printer:
         elif self.format == "protobuf" and output.protobuf is not None:
             text = output.protobuf()
         elif self.format == "table" and output.table is not None:
-            text = table_text(*output.table())
+            headings, rows = output.table()
+            text = table_text(headings, [[printable(cell) for cell in row] for row in rows])
         if text is None:
             raise CommandError(f"{self.format} not supported as output format", EXIT_BAD_FEATURE)
         write(text)

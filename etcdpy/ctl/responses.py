@@ -1,6 +1,7 @@
 """Describes each response of the server as an `Output`: its text, JSON, fields, protobuf and table.
 
-There is one function for each kind of response. The bytes of every format equal those of etcdctl 3.7.
+There is one function for each kind of response. The bytes of every format equal those of etcdctl 3.7,
+except that control characters in names, URLs, versions and errors are escaped. Keys and values are not.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from etcdpy.ctl import fields_format, json_format
 from etcdpy.ctl.key_ranges import UNBOUNDED, prefix_end
 from etcdpy.ctl.printer import Output
+from etcdpy.escaping import printable
 from etcdpy.proto.sizes import human_bytes
 
 if TYPE_CHECKING:
@@ -308,7 +310,7 @@ def _endpoints(table: Table, json: Callable[[], object], fields: Callable[[bool]
 
 
 def _comma_separated(table: Table) -> str:
-    return "".join(", ".join(row) + "\n" for row in table[1])
+    return "".join(printable(", ".join(row)) + "\n" for row in table[1])
 
 
 def _bool_text(value: bool) -> str:
@@ -335,18 +337,20 @@ def auth_status(response: pb.AuthStatusResponse) -> Output:
 
 def user(response: pb.AuthUserGetResponse, name: str) -> Output:
     """Describe a user: name and roles."""
-    roles = "".join(f" {role}" for role in response.roles)
+    roles = "".join(f" {printable(role)}" for role in response.roles)
     return confirmation(response, f"User: {name}\nRoles:{roles}", has_fields=False)
 
 
 def users(response: pb.AuthUserListResponse) -> Output:
     """Describe the list of users."""
-    return _message(response, lambda: "".join(f"{name}\n" for name in response.users), None)
+    return _message(response, lambda: "".join(f"{printable(name)}\n" for name in response.users), None)
 
 
 def roles(response: pb.AuthRoleListResponse) -> Output:
     """Describe the list of roles."""
-    return _message(response, lambda: "".join(f"{name}\n" for name in response.roles), fields_format.roles)
+    return _message(
+        response, lambda: "".join(f"{printable(name)}\n" for name in response.roles), fields_format.roles
+    )
 
 
 def role(response: pb.AuthRoleGetResponse, name: str) -> Output:
@@ -355,7 +359,7 @@ def role(response: pb.AuthRoleGetResponse, name: str) -> Output:
 
 
 def _role_text(response: pb.AuthRoleGetResponse, name: str) -> bytes:
-    lines = [f"Role {name}".encode("utf-8", "surrogateescape")]
+    lines = [f"Role {printable(name)}".encode()]
     if name == ROOT_ROLE and not response.perm:
         all_keys = b"\t[, <open ended>"
         return b"\n".join([*lines, b"KV Read:", all_keys, b"KV Write:", all_keys]) + b"\n"

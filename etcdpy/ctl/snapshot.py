@@ -13,6 +13,7 @@ from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, Comm
 from etcdpy.commandline.progress import Progress
 from etcdpy.ctl.client import go_error_text, open_client
 from etcdpy.ctl.printer import write
+from etcdpy.escaping import printable
 from etcdpy.fsync import BackgroundSync, sync_file, sync_name
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -35,10 +36,9 @@ def save(arguments: Sequence[str], options: Options) -> None:
         text = f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]"
         raise CommandError(text, EXIT_INTERRUPTED)
     temporary_path = f"{path}.part"
-    timeout = client.command_timeout if "command-timeout" in options.given else None
     try:
         with _open_temporary_file(temporary_path) as file:
-            version = _receive_snapshot(client, file, timeout)
+            version = _receive_snapshot(client, file, client.chosen_timeout)
         os.replace(temporary_path, path)
         sync_name(Path(path))
     except (CommandError, OSError) as error:
@@ -50,7 +50,7 @@ def save(arguments: Sequence[str], options: Options) -> None:
         raise CommandError(text, EXIT_INTERRUPTED) from error
     write(f"Snapshot saved at {path}\n")
     if version:
-        write(f"Server version {version}\n")
+        write(f"Server version {printable(version)}\n")
 
 
 def _open_temporary_file(temporary_path: str) -> BinaryIO:

@@ -99,7 +99,7 @@ def _scan(client: CommandClient, endpoint: str, request: UsageRequest) -> UsageR
 def _receive_report(
     client: CommandClient, endpoint: str, request: UsageRequest, show_progress: Callable[[int], None]
 ) -> UsageReport:
-    timeout = client.command_timeout if "command-timeout" in client.options.given else None
+    timeout = client.chosen_timeout
     report = None
     for response in iterate_sync(client.caller.receive(SCAN, request, timeout=timeout, endpoint=endpoint)):
         if response.HasField("report"):

@@ -7,6 +7,7 @@ import textwrap
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commandline.table import table_text
+from etcdpy.escaping import printable
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.proto.usage_pb2 import PrefixUsage
 from etcdpy.usage.advice import advise, limitations
@@ -50,7 +51,7 @@ def report_text(
 
 def _database_lines(database: DatabaseUsage, endpoint: str) -> Iterator[str]:
     size, in_use = database.size_bytes, database.in_use_bytes
-    yield f"Member:    {database.member_id:x} at {endpoint}"
+    yield f"Member:    {database.member_id:x} at {printable(endpoint)}"
     yield f"Database:  {human_bytes(size)}: {human_bytes(in_use)} in use, {human_bytes(size - in_use)} free"
     if database.quota_bytes > 0:
         yield f"Quota:     {human_bytes(database.quota_bytes)}, {_share(size, database.quota_bytes)} used"
@@ -62,7 +63,7 @@ def _database_lines(database: DatabaseUsage, endpoint: str) -> Iterator[str]:
         yield f"File:      {human_bytes(database.file_bytes)} with the index{volume}"
     yield f"Revisions: {max(database.compact_revision, 1)} to {database.revision}"
     for alarm in database.alarms:
-        yield f"Alarm:     {alarm.name} of member {alarm.member_id:x}"
+        yield f"Alarm:     {printable(alarm.name)} of member {alarm.member_id:x}"
 
 
 def _prefix_rows(report: UsageReport, label: Label) -> Iterator[list[str]]:
@@ -118,7 +119,7 @@ def _advice_lines(report: UsageReport, program: Sequence[str]) -> Iterator[str]:
         frees = f" This frees about {human_bytes(step.frees_bytes)}." if step.frees_bytes else ""
         yield _wrap(f"{number}. ", step.text + frees)
         if step.arguments:
-            yield f"     {shlex.join([*program, *step.arguments])}"
+            yield f"     {printable(shlex.join([*program, *step.arguments]))}"
 
 
 def _columns_text(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
@@ -130,7 +131,7 @@ def _columns_text(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str
 
 def _wrap(start: str, text: str) -> str:
     return textwrap.fill(
-        text,
+        printable(text),
         LINE_LETTERS,
         initial_indent=start,
         subsequent_indent=" " * len(start),

@@ -26,6 +26,7 @@ from etcdpy.ctl.key_ranges import prefix_end
 from etcdpy.ctl.printer import write
 from etcdpy.ctl.standard_input import read_line
 from etcdpy.ctl.streams import ResumingWatch
+from etcdpy.escaping import printable
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.text_input import as_argument, text_bytes
@@ -173,7 +174,7 @@ def _print_events(client: CommandClient, stream: ResumingWatch, command: Sequenc
     try:
         for response in stream.responses():
             if response.canceled:
-                text = TEXT_COMPACTED if response.compact_revision else response.cancel_reason
+                text = TEXT_COMPACTED if response.compact_revision else printable(response.cancel_reason)
                 sys.stderr.write(f"watch was canceled ({text})\n")
                 if not response.compact_revision:
                     response = pb.WatchResponse(canceled=True)
