@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import os
 from contextlib import closing
-from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
 from etcdpy.ctl.client import open_client
 from etcdpy.ctl.doctor_text import report_text
 from etcdpy.ctl.printer import Output, write
+from etcdpy.ctl.usage import connection_flags
 from etcdpy.doctor.gathering import gather
-from etcdpy.doctor.report import Level, report_json
+from etcdpy.doctor.report import Level, Program, report_json
 from etcdpy.doctor.rules import judge
 from etcdpy.doctor.sources import Access
 
@@ -35,13 +36,16 @@ def doctor(arguments: Sequence[str], options: Options) -> None:
         raise CommandError(f"{printer.format} not supported as output format", EXIT_BAD_FEATURE)
     if client.command_timeout <= 0 or settings.dial_timeout <= 0:
         raise CommandError("doctor needs a positive --command-timeout and --dial-timeout", EXIT_BAD_ARGUMENTS)
-    access = Access(settings)
+    access = Access(settings, hash_timeout_s=client.command_timeout, hashes_only_if_cheap=True)
     if options.is_set("hash"):
-        access = replace(access, hash_timeout_s=max(client.command_timeout, HASH_TIMEOUT_S_MIN))
+        access = Access(settings, hash_timeout_s=max(client.command_timeout, HASH_TIMEOUT_S_MIN))
     report = judge(gather(access))
+    # The commands of remedies name their endpoints, which leaves out stopped members and other clusters.
+    flags = [one for one in connection_flags(options) if not one.startswith("--endpoints=")]
+    program = Program(flags, "ETCDCTL_ENDPOINTS" in os.environ)
     if printer.format == "json":
-        printer.show(Output(json=lambda: report_json(report)))
+        printer.show(Output(json=lambda: report_json(report, program)))
     else:
-        write(report_text(report, has_borders=printer.format == "table"))
+        write(report_text(report, has_borders=printer.format == "table", program=program))
     if report.level is not Level.HEALTHY:
         raise CommandError("", int(report.level))

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.commandline.table import table_text
 from etcdpy.ctl.usage_text import LINE_LETTERS
-from etcdpy.doctor.report import safe_text
+from etcdpy.doctor.pages import page_of
+from etcdpy.doctor.report import Program, safe_text
 from etcdpy.proto.sizes import human_bytes
 
 if TYPE_CHECKING:
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 HEADINGS: Final = ("member", "id", "role", "url", "server", "size", "quota")
 
 
-def report_text(report: Report, *, has_borders: bool) -> str:
+def report_text(report: Report, *, has_borders: bool, program: Program | None = None) -> str:
     """Format a report."""
     verdict = f"{report.level.name}: {report.title}."
     if report.unchecked and not report.findings:
@@ -29,7 +30,7 @@ def report_text(report: Report, *, has_borders: bool) -> str:
         rows = [[safe_text(cell) or "-" for cell in _cells(member)] for member in report.members]
         parts.append(table_text(list(HEADINGS), rows) if has_borders else _columns(rows))
     notes = (_paragraph(note, "    ") for note in report.notes)
-    parts += ["".join(_findings(report)), "".join(notes), "".join(_unchecked(report))]
+    parts += ["".join(_findings(report, program or Program())), "".join(notes), "".join(_unchecked(report))]
     return "\n".join(filter(None, parts))
 
 
@@ -44,17 +45,17 @@ def _columns(rows: list[list[str]]) -> str:
     return "".join("  ".join(map(str.ljust, row, widths)).rstrip() + "\n" for row in rows)
 
 
-def _findings(report: Report) -> Iterator[str]:
-    groups: defaultdict[tuple[str, str], list[Finding]] = defaultdict(list)
-    for finding in report.findings:
-        groups[f"{finding.level.name} {finding.code}", finding.remedy].append(finding)
-    for (heading, remedy), findings in groups.items():
+def _findings(report: Report, program: Program) -> Iterator[str]:
+    groups: defaultdict[tuple[str, str, str], list[Finding]] = defaultdict(list)
+    for one in report.findings:
+        groups[f"{one.level.name} {one.code}", one.advice, program.command(one, report)].append(one)
+    for (heading, advice, command), findings in groups.items():
         yield _paragraph(f"{heading}: {' '.join(finding.text for finding in findings)}", "    ")
-        # A command stays on one line, so that it can be copied.
-        advice, colon, command = remedy.partition(": etcdpyctl ")
-        yield _paragraph(advice + colon[:1], "    ", "  > ")
-        if command:
-            yield f"      etcdpyctl {safe_text(command)}\n"
+        reference = f"See {page_of(findings[0].code)}"
+        if command:  # it stays on one line, so that it can be copied
+            yield f"{_paragraph(advice, '    ', '  > ')}      {command}\n    {reference}\n"
+        else:
+            yield _paragraph(f"{advice} {reference}", "    ", "  > ")
 
 
 def _unchecked(report: Report) -> Iterator[str]:

@@ -35,11 +35,13 @@ class Cause(StrEnum):
 _EXPLANATIONS: Final = {
     Cause.UNKNOWN_NAME: (
         "the host name cannot be resolved",
-        "Correct the name, or add it to DNS. Names of containers and pods exist only in their own network.",
+        "The name of a container or pod exists only while it runs, and only in its own network. Otherwise "
+        "correct the name, or add it to DNS.",
     ),
     Cause.CLOSED_PORT: (
         "nothing listens at this address",
-        "Start the member, or compare address and port with its --listen-client-urls.",
+        "If the member is stopped, start it. If it runs, read its log: it opens this port only when it has "
+        "joined and has a quorum. Otherwise compare address and port with its --listen-client-urls.",
     ),
     Cause.NO_ROUTE: (
         "the address cannot be reached",
@@ -55,7 +57,8 @@ _EXPLANATIONS: Final = {
     ),
     Cause.NOT_ETCD: (
         "the server does not speak etcd's gRPC protocol",
-        "Use the port in the member's --listen-client-urls. A proxy in between has to pass HTTP/2 on.",
+        "Use the port in the member's --listen-client-urls. A proxy in between has to pass HTTP/2 on. "
+        "Docker closes the connection while the member in the container waits to join or for a quorum.",
     ),
     Cause.SERVER_NEEDS_TLS: (
         "the server requires TLS, but the client sends plain text",

@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import math
 import time
 from contextlib import ExitStack, closing
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.client import rpcs
 from etcdpy.client.caller import Caller
 from etcdpy.client.errors import (
     TEXT_INVALID_TOKEN,
     TEXT_OLD_AUTH_REVISION,
     TEXT_USER_EMPTY,
     AuthFailed,
-    Cancelled,
     DeadlineExceeded,
     EtcdError,
     Unavailable,
@@ -23,23 +20,26 @@ from etcdpy.client.errors import (
 from etcdpy.client.settings import BadEndpoint
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.sync_transport import SyncTransport
+from etcdpy.cluster.founding import FOUNDING_PATH
 from etcdpy.doctor import threads
 from etcdpy.doctor.causes import Cause, Failure
 from etcdpy.doctor.certificates import certificates_in
-from etcdpy.doctor.observations import Contact, Hash, Member, Observations
+from etcdpy.doctor.observations import Contact, Member, Observations, PeerAnswer
 from etcdpy.doctor.sockets import is_local, unix_s
 from etcdpy.doctor.sources import AUTH_ERRORS, RemoteSource
-from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.doctor.visits import Visit, error_text, hash_all, hash_if_cheap
 from etcdpy.redaction import hide_in_setting
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from etcdpy.client.settings import Settings
-    from etcdpy.doctor.observations import Port
+    from etcdpy.doctor.observations import Hash, Port
     from etcdpy.doctor.sources import Access, Source
+    from etcdpy.proto import rpc_pb2 as pb
 
-NO_RESPONSE: Final = "no response in time"
+# Members that disagree are examined again after this time. They repeat a failed dial every 100 ms.
+SETTLE_S: Final = 0.5
 WITHHELD: Final = "its URL is less protected than the given endpoints, so the login was not sent there"
 
 
@@ -57,60 +57,16 @@ def may_receive_token(url: str, given_urls: Sequence[str]) -> bool:
     return any(is_local(one) == is_local(url) for one in plain)
 
 
-@dataclass(slots=True, eq=False)
-class _Visit:
-    """A source, what it has responded so far, and the token that it receives."""
-
-    source: Source | None
-    contact: Contact
-    token: str = ""
-
-    def ask_status(self) -> None:
-        """Replace the status. If the call fails, an earlier one stays, unless the token is the cause."""
-        assert self.source is not None
-        try:
-            status = self.source.call(rpcs.STATUS, pb.StatusRequest(), self.token)
-        except EtcdError as error:
-            if self.contact.status is None or error.text in AUTH_ERRORS:
-                self.contact = replace(self.contact, status=None, refusal=_error_text(error))
-        else:
-            self.contact = replace(self.contact, status=status, refusal="")
-
-    def confirm_read(self) -> None:
-        """Let the quorum confirm a read. Unlike a key, the list of members can be read during any alarm."""
-        assert self.source is not None
-        started = time.monotonic()
-        try:
-            self.source.call(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True), self.token)
-        except EtcdError as error:
-            read_s = math.inf if isinstance(error, DeadlineExceeded | Unavailable | Cancelled) else None
-        else:
-            read_s = time.monotonic() - started
-        self.contact = replace(self.contact, read_s=read_s)
-
-    def examine(self) -> None:
-        """Add a read, the status after it, and the details."""
-        if self.source is None:
-            return
-        if (status := self.contact.status) is not None:
-            self.contact = replace(self.contact, applied_before=status.raftAppliedIndex)
-            if not status.isLearner:  # learners refuse such reads
-                self.confirm_read()
-            self.ask_status()
-        self.contact = self.source.with_details(self.contact)
-
-    def measure_clock(self) -> None:
-        if self.source is not None:
-            self.contact = self.source.with_exact_clock(self.contact)
-
-
 class _Examination:
     """One run of all steps. `stack` closes its connections."""
 
     def __init__(self, access: Access, stack: ExitStack) -> None:
         self._access = access
         self._stack = stack
-        self._given: list[_Visit] = []
+        self._given: list[Visit] = []
+        self._own: list[Visit] = []  # all that belong to the examined cluster, given or found
+        self._found: dict[int, Visit | None] = {}  # by the id of a listed member
+        self._cluster_id = 0
         self._token = ""
 
     def run(self, local: Source | None) -> Observations:
@@ -120,37 +76,55 @@ class _Examination:
         shown = threads.map_at_once(lambda one: one.source and one.source.is_auth_enabled(), connected)
         needs_login = True in shown or any(visit.contact.refusal in AUTH_ERRORS for visit in connected)
         login_failure = self._log_in(connected) if needs_login else None
-        connected = _of_first_cluster(connected)
-        listed, problem = _list_members(connected)
-        peer_ports = threads.start(threads.map_at_once, self._inspect_peer_ports, listed)
-        visits = threads.map_at_once(self._find, listed) if listed else list(connected)
-        present = [visit for visit in visits if visit is not None]
-        committed = max((one.contact.status.raftIndex for one in present if one.contact.status), default=0)
-        threads.map_at_once(_Visit.examine, present)
-        if any((clock := one.contact.clock) and not clock.least_s <= 0 <= clock.most_s for one in present):
-            threads.map_at_once(_Visit.measure_clock, present)
-        hashes = self._hash(present)
-        members = (
-            [_member(*three, hashes) for three in zip(listed, visits, peer_ports.result(), strict=True)]
-            if listed
-            else _responding_members(present, hashes)
-        )
+        self._own = _of_main_cluster(connected)
+        self._cluster_id = next((s.header.cluster_id for one in self._own if (s := one.contact.status)), 0)
+        problem = _list_members(self._own)
+        listed = _best_list(self._own)
+        peer_ports = threads.start(self._inspect_all_peer_ports, listed)
+        committed = self._examine(listed)
+        if not _is_consistent(self._own):
+            time.sleep(SETTLE_S)
+            threads.map_at_once(Visit.examine_again, self._own)
+        if listed:  # a member that was found may know better, for example that a given one was removed
+            listed = _best_list(self._own) or listed
+            self._examine(listed)
+        if any((clock := one.contact.clock) and not clock.least_s <= 0 <= clock.most_s for one in self._own):
+            threads.map_at_once(Visit.measure_clock, self._own)
+        present = [visit for one in listed if (visit := self._found[one.ID])] or self._own
+        if self._access.hash_timeout_s is None or self._access.hashes_only_if_cheap:
+            hashes, hash_problem = hash_if_cheap(present, is_allowed=self._access.hashes_only_if_cheap)
+        else:
+            hashes, hash_problem = hash_all(present), ""
+        members = threads.map_at_once(
+            lambda one: self._member(one, peer_ports.result().get(one.ID, {}), hashes), listed
+        ) or _responding_members(present, hashes)
         tls = self._access.settings.tls
         return Observations(
             now=unix_s(),
             endpoints=tuple(visit.contact for visit in self._given),
             members=tuple(sorted(members, key=lambda one: (not one.name, len(one.name), one.name, one.id))),
+            cluster_id=self._cluster_id,
             member_list_problem=problem,
+            hash_problem=hash_problem,
             committed_before=committed,
             is_auth_enabled=True if needs_login else False if False in shown else None,
             login_failure=login_failure,
             client_certificates=certificates_in(tls.cert, tls.ca) if tls and not local else (),
         )
 
+    def _examine(self, listed: Sequence[pb.Member]) -> int:
+        """Find and examine the members that are new. Return the highest commit index before that."""
+        new = [member for member in listed if member.ID not in self._found]
+        self._found.update(zip((one.ID for one in new), threads.map_at_once(self._find, new), strict=True))
+        self._own = list(dict.fromkeys([*self._own, *filter(None, self._found.values())]))
+        committed = max((one.contact.status.raftIndex for one in self._own if one.contact.status), default=0)
+        threads.map_at_once(Visit.examine, [visit for visit in self._own if not visit.is_examined])
+        return committed
+
     def _open(self, endpoint: str) -> Source:
         return self._stack.enter_context(closing(RemoteSource(endpoint, self._access)))
 
-    def _log_in(self, connected: list[_Visit]) -> Failure | None:
+    def _log_in(self, connected: list[Visit]) -> Failure | None:
         """Get a token, and with it the statuses. The password is sent only to the given endpoints."""
         settings = replace(self._access.settings, endpoints=tuple(one.contact.url for one in connected))
         try:
@@ -159,7 +133,7 @@ class _Examination:
             return Failure(Cause.LOGIN_REFUSED, "wrong name or password")
         except (DeadlineExceeded, Unavailable) as error:
             for visit in connected:
-                visit.contact = replace(visit.contact, refusal=f"the login failed: {_error_text(error)}")
+                visit.contact = replace(visit.contact, refusal=f"the login failed: {error_text(error)}")
             return None
         except EtcdError as error:
             return Failure(Cause.LOGIN_REFUSED, error.text)
@@ -167,21 +141,21 @@ class _Examination:
             return Failure(Cause.LOGIN_REFUSED, "the token has a line break or another invalid character")
         for visit in connected:
             visit.token = self._token
-        threads.map_at_once(_Visit.ask_status, connected)
+        threads.map_at_once(Visit.ask_status, connected)
         refusals = {visit.contact.refusal for visit in connected}
         if refusals <= {TEXT_INVALID_TOKEN, TEXT_OLD_AUTH_REVISION}:
             return Failure(Cause.LOGIN_REFUSED, "the token is not valid")
         return Failure(Cause.LOGIN_REQUIRED) if refusals == {TEXT_USER_EMPTY} else None
 
-    def _find(self, member: pb.Member) -> _Visit | None:
+    def _find(self, member: pb.Member) -> Visit | None:
         """Return the visit of a member at a given endpoint, or else the best one of its advertised URLs."""
-        for visit in self._given:
+        for visit in self._own:
             if visit.contact.member_id == member.ID:
                 return visit
         visits = threads.map_at_once(lambda url: self._visit(url, member), member.clientURLs)
         return min(visits, key=lambda one: (one.contact.status is None, one.source is None), default=None)
 
-    def _visit(self, url: str, member: pb.Member) -> _Visit:
+    def _visit(self, url: str, member: pb.Member) -> Visit:
         """Connect to an advertised URL. It receives the token only if that is safe."""
         given_urls = [visit.contact.url for visit in self._given]
         try:
@@ -195,11 +169,14 @@ class _Examination:
             visit = _connect(source)
             if visit.source is not None and self._token:
                 self._send_token(visit, member, given_urls)
+        if (status := visit.contact.status) and status.header.cluster_id != self._cluster_id:
+            other = status.header.cluster_id
+            return _wrong_url(source.url, f"a member of cluster {other:x} responds there", other)
         if visit.contact.member_id not in (0, member.ID):
             return _wrong_url(source.url, f"member {visit.contact.member_id:x} responds there")
         return visit
 
-    def _send_token(self, visit: _Visit, member: pb.Member, given_urls: list[str]) -> None:
+    def _send_token(self, visit: Visit, member: pb.Member, given_urls: list[str]) -> None:
         assert visit.source is not None
         if not may_receive_token(visit.contact.url, given_urls):
             visit.contact = replace(visit.contact, refusal=WITHHELD)
@@ -209,6 +186,48 @@ class _Examination:
         if visit.contact.member_id in (0, member.ID):
             visit.token = self._token
             visit.ask_status()
+
+    def _member(
+        self, listed: pb.Member, ports: dict[str, Port | None], hashes: dict[Visit, Hash | str]
+    ) -> Member:
+        visit = self._found[listed.ID]
+        is_silent = visit is None or visit.contact.failure is not None
+        return Member(
+            id=listed.ID,
+            name=listed.name,
+            is_learner=listed.isLearner,
+            peer_urls=tuple(listed.peerURLs),
+            client_urls=tuple(listed.clientURLs),
+            contact=None if visit is None else visit.contact,
+            peer_ports=ports,
+            peer_answer=self._ask_peer_port(listed) if is_silent else None,
+            hash=None if visit is None else hashes.get(visit),
+        )
+
+    def _ask_peer_port(self, member: pb.Member) -> PeerAnswer | None:
+        """Find out whether the process of a member runs. One that waits serves only its peer port."""
+        is_here = any(is_local(visit.contact.url) for visit in self._given)
+
+        def ask(url: str) -> PeerAnswer | None:
+            try:
+                dialer = self._access.dialer(url)
+                if is_local(url) and not is_here:
+                    return None
+                if dialer.is_secure:  # only members may ask more
+                    return PeerAnswer() if dialer.inspect(as_stranger=True) else None
+                try:
+                    return PeerAnswer(cluster_id=dialer.get("/members", dialer.timeout_s).cluster_id)
+                except ConnectionError:  # a member without data closes all other requests
+                    dialer.get(FOUNDING_PATH, dialer.timeout_s)
+                    return PeerAnswer(is_empty=True)
+            except (BadEndpoint, OSError):
+                return None
+
+        return next(filter(None, threads.map_at_once(ask, member.peerURLs)), None)
+
+    def _inspect_all_peer_ports(self, listed: Sequence[pb.Member]) -> dict[int, dict[str, Port | None]]:
+        ports = threads.map_at_once(self._inspect_peer_ports, listed)
+        return {member.ID: one for member, one in zip(listed, ports, strict=True)}
 
     def _inspect_peer_ports(self, member: pb.Member) -> dict[str, Port | None]:
         """Read the certificates of a member's peer ports. Nothing of the client is shown to them."""
@@ -222,22 +241,10 @@ class _Examination:
         urls = [url for url in member.peerURLs if member.clientURLs and url.startswith(("https:", "unixs:"))]
         return dict(zip(urls, threads.map_at_once(inspect, urls), strict=True))
 
-    def _hash(self, visits: list[_Visit]) -> dict[_Visit, Hash | str]:
-        """Hash the keys of the voters at a revision that all have. A compaction needs a second attempt."""
-        if self._access.hash_timeout_s is None:
-            return {}
-        missing = dict.fromkeys((one for one in visits if not one.contact.status), "it has sent no status")
-        voters = [one for one in visits if one.contact.status and not one.contact.status.isLearner]
-        hashes = _hash_at_common_revision(voters)
-        if len({(one.revision, one.compact_revision) for one in hashes if isinstance(one, Hash)}) > 1:
-            threads.map_at_once(_Visit.ask_status, voters)
-            hashes = _hash_at_common_revision(voters)
-        return {**missing, **dict(zip(voters, hashes, strict=True))}
 
-
-def _connect(source: Source) -> _Visit:
+def _connect(source: Source) -> Visit:
     contact = source.connect()
-    return _Visit(None if contact.failure else source, contact)
+    return Visit(None if contact.failure else source, contact)
 
 
 def _fetch_token(settings: Settings) -> str:
@@ -247,65 +254,51 @@ def _fetch_token(settings: Settings) -> str:
         return run_sync(caller.token(caller.deadline(settings.timeout)))
 
 
-def _wrong_url(url: str, detail: str) -> _Visit:
-    return _Visit(None, Contact(url=url, failure=Failure(Cause.WRONG_URL, detail)))
+def _wrong_url(url: str, detail: str, other_cluster_id: int = 0) -> Visit:
+    failure = Failure(Cause.WRONG_URL, detail)
+    return Visit(None, Contact(url=url, failure=failure, other_cluster_id=other_cluster_id))
 
 
-def _of_first_cluster(visits: list[_Visit]) -> list[_Visit]:
+def _of_main_cluster(visits: list[Visit]) -> list[Visit]:
+    """Return the visits of the cluster that has the most of them, or else the first."""
     ids = {one: one.contact.status.header.cluster_id for one in visits if one.contact.status}
-    first = next(iter(ids.values()), 0)
-    return [visit for visit in visits if ids.get(visit, first) == first]
+    main = max(ids.values(), key=list(ids.values()).count, default=0)
+    return [visit for visit in visits if ids.get(visit, main) == main]
 
 
-def _list_members(connected: list[_Visit]) -> tuple[Sequence[pb.Member], str]:
-    """Return the list of the voter that has applied most, or why there is none. This needs no quorum."""
-    voters = [(one, status) for one in connected if (status := one.contact.status) and not status.isLearner]
+def _list_members(connected: list[Visit]) -> str:
+    """Fetch the list of each voter. Return why none has sent one."""
+    voters = [one for one in connected if one.contact.status and not one.contact.status.isLearner]
     if not voters:
         refusals = (one.contact.refusal or "learners do not send it" for one in connected)
-        return (), next(refusals, "there is no connection")
-    visit, status = max(voters, key=lambda pair: pair[1].raftAppliedIndex)
-    assert visit.source is not None
-    try:
-        members = visit.source.call(rpcs.MEMBER_LIST, pb.MemberListRequest(), visit.token).members
-    except EtcdError as error:
-        return (), _error_text(error)
-    if all(status.header.member_id != member.ID for member in members):
-        return (), "the endpoint is a proxy, or its member was removed"
-    return members, ""
+        return next(refusals, "there is no connection")
+    problems = threads.map_at_once(Visit.list_members, voters)
+    return problems[0] if all(problems) else ""
 
 
-def _hash_at_common_revision(voters: list[_Visit]) -> list[Hash | str]:
-    revisions = {visit.contact.status.header.revision for visit in voters if visit.contact.status}
-    revision = min(revisions, default=0)
+def _best_list(visits: list[Visit]) -> tuple[pb.Member, ...]:
+    """Return the list that the most members have confirmed, or else that of the one that has applied most."""
+    contacts = [one.contact for one in visits if one.contact.listed]
+    views = [one.view for one in contacts if one.is_confirmed]
 
-    def fetch(visit: _Visit, wanted: int = revision) -> Hash | str:
-        assert visit.source is not None
-        try:
-            response = visit.source.call(rpcs.HASH_KV, pb.HashKVRequest(revision=wanted), visit.token)
-        except EtcdError as error:
-            # etcd 3.5 hashes the revision of its last compaction only as the current one.
-            return fetch(visit, 0) if wanted and "compacted" in error.text else _error_text(error)
-        return Hash(wanted or response.header.revision, response.compact_revision, response.hash)
+    def rank(contact: Contact) -> tuple[int, int, int]:
+        assert contact.status is not None
+        votes = views.count(contact.view) if contact.is_confirmed else 0
+        return votes, len(contact.listed) if votes else 0, contact.status.raftAppliedIndex
 
-    return threads.map_at_once(fetch, voters)
+    return max((one for one in contacts if one.status), key=rank, default=Contact(url="")).listed
 
 
-def _member(
-    listed: pb.Member, visit: _Visit | None, ports: dict[str, Port | None], hashes: dict[_Visit, Hash | str]
-) -> Member:
-    return Member(
-        id=listed.ID,
-        name=listed.name,
-        is_learner=listed.isLearner,
-        peer_urls=tuple(listed.peerURLs),
-        client_urls=tuple(listed.clientURLs),
-        contact=None if visit is None else visit.contact,
-        peer_ports=ports,
-        hash=None if visit is None else hashes.get(visit),
+def _is_consistent(visits: list[Visit]) -> bool:
+    """Return whether the members that have confirmed a read have the same view and dial each other."""
+    confirmed = [one.contact for one in visits if one.contact.is_confirmed]
+    ids = {contact.member_id for contact in confirmed}
+    return len({contact.view for contact in confirmed}) <= 1 and all(
+        ids <= {one.member_id, *one.metrics.connected_peers} for one in confirmed if one.metrics
     )
 
 
-def _responding_members(visits: list[_Visit], hashes: dict[_Visit, Hash | str]) -> list[Member]:
+def _responding_members(visits: list[Visit], hashes: dict[Visit, Hash | str]) -> list[Member]:
     """Return the members that have responded. Used if none has provided the list of all members."""
     by_id = {visit.contact.member_id: visit for visit in visits if visit.contact.member_id}
     return [
@@ -317,7 +310,3 @@ def _responding_members(visits: list[_Visit], hashes: dict[_Visit, Hash | str]) 
         )
         for member_id, visit in by_id.items()
     ]
-
-
-def _error_text(error: EtcdError) -> str:
-    return NO_RESPONSE if isinstance(error, DeadlineExceeded) else error.text

@@ -8,16 +8,22 @@ import re
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.doctor.observations import Backup, Durations, Metrics
+from etcdpy.doctor.observations import Backup, Durations, Metrics, Volume
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     Series = list[tuple[dict[str, str], float]]
 
+# The flags that should be equal on all members, besides the quota.
+SHARED_FLAGS: Final = (
+    *("election-timeout", "heartbeat-interval", "pre-vote", "strict-reconfig-check", "max-learners"),
+    *("auto-compaction-mode", "auto-compaction-retention", "max-request-bytes", "max-txn-ops", "auth-token"),
+)
 # The flags that the rules use. The others are dropped at once, because they may contain secrets.
 FLAGS: Final = (
-    *("election-timeout", "auto-compaction-retention", "listen-client-urls", "listen-peer-urls"),
+    *SHARED_FLAGS,
+    *("listen-client-urls", "listen-peer-urls", "initial-advertise-peer-urls"),
     *("client-cert-auth", "peer-client-cert-auth", "force-new-cluster"),
 )
 _LOG_SYNCS: Final = "etcd_disk_wal_fsync_duration_seconds"
@@ -26,7 +32,7 @@ _ROUND_TRIPS: Final = "etcd_network_peer_round_trip_time_seconds"
 _UNARCHIVED_AGE: Final = "etcdpy_backup_unarchived_age_seconds"
 _SERIES: Final = re.compile(
     rf"^((?:{_LOG_SYNCS}|{_COMMITS}|{_ROUND_TRIPS}|etcd_server_|etcd_debugging_mvcc_|etcd_network_active_peers"
-    r"|process_start_time_seconds|etcdpy_flags_info|etcdpy_history_mismatch|etcdpy_backup_)\w*+)"
+    r"|process_start_time_seconds|etcdpy_)\w*+)"
     r"(?:\{(.*)\})? (\S+)$",
     re.MULTILINE,
 )
@@ -63,6 +69,8 @@ def parse_metrics(text: str) -> Metrics:
         gap_closed_at=value("etcdpy_backup_last_gap_timestamp_seconds") or None,
         pruning_failures=int(value("etcdpy_backup_pruning_failures")),
     )
+    sizes = {one.get("volume", ""): int(size) for one, size in series["etcdpy_volume_size_bytes"]}
+    available = {one.get("volume", ""): int(free) for one, free in series["etcdpy_volume_available_bytes"]}
     return Metrics(
         member_id=int(labels_of("etcd_server_id")["server_id"], 16),
         is_etcdpy="Python" in labels_of("etcd_server_go_version").get("server_go_version", ""),
@@ -82,6 +90,8 @@ def parse_metrics(text: str) -> Metrics:
         foreign_peers=frozenset(
             int(one.get("Remote", ""), 16) for one, _ in series["etcdpy_history_mismatch"]
         ),
+        history_id=int(labels_of("etcdpy_history_info").get("history_id", "0"), 16),
+        volumes=tuple(Volume(name, sizes[name], free) for name, free in available.items() if name in sizes),
         flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},
         backup=backup if series[_UNARCHIVED_AGE] else None,
     )
@@ -99,6 +109,8 @@ def parse_command_line(variables: str) -> dict[str, str]:
     for port in ("", "peer-"):
         if flags.get(f"{port}trusted-ca-file"):  # this alone makes etcd require certificates
             flags[f"{port}client-cert-auth"] = "true"
+    if "auth-token" in flags:  # only the type
+        flags["auth-token"] = flags["auth-token"].partition(",")[0]
     return {name: flags[name] for name in FLAGS if name in flags}
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -9,7 +10,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from etcdpy.doctor.causes import Failure
-    from etcdpy.proto.rpc_pb2 import StatusResponse
+    from etcdpy.proto import rpc_pb2 as pb
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,12 +53,21 @@ class Backup:
     pruning_failures: int = 0
 
 
+@dataclass(frozen=True, slots=True)
+class Volume:
+    """The file system of a member's database (`data`) or of its log (`wal`)."""
+
+    name: str
+    size_bytes: int
+    available_bytes: int
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Metrics:
     """The metrics that the rules use. Counters and histograms begin at the start of the member.
 
     Attributes:
-        connected_peers: the members to which this one has a connection on the peer port.
+        connected_peers: the members whose peer port this one reaches. One direction carries all messages.
         foreign_peers: the members that it refuses because they have another history id.
         flags: values by the flag's name. etcdpy reports all that the rules use. Of etcd, only the command
             line is known.
@@ -77,6 +87,8 @@ class Metrics:
     round_trips: Mapping[int, Durations] = field(default_factory=dict)
     connected_peers: frozenset[int] = frozenset()
     foreign_peers: frozenset[int] = frozenset()
+    history_id: int = 0
+    volumes: tuple[Volume, ...] = ()
     flags: Mapping[str, str] = field(default_factory=dict)
     backup: Backup | None = None
 
@@ -110,6 +122,27 @@ class Port:
     needs_certificate: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class View:
+    """What all members of one cluster agree on. `members` has the id, `isLearner` and the peer URLs."""
+
+    leader_id: int
+    term: int
+    members: frozenset[tuple[int, bool, frozenset[str]]]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PeerAnswer:
+    """What a process has said at the peer URL of a member that serves no clients. With TLS it says nothing.
+
+    Attributes:
+        is_empty: it has no data, and waits to join.
+    """
+
+    cluster_id: int = 0
+    is_empty: bool = False
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Contact:
     """What one URL has responded.
@@ -117,7 +150,10 @@ class Contact:
     Attributes:
         failure: why there is no connection.
         refusal: why there is no status in spite of a connection.
-        applied_before: the applied index at the beginning of the examination.
+        other_cluster_id: the cluster that responds at an advertised URL, if it is not the examined one.
+        listed: the members that this one knows; empty if it has not sent them.
+        is_steady: False if its `view` has changed between two examinations.
+        applied_before, revision_before: the applied index and the revision before the read.
         read_s: how long the quorum took to confirm a read; infinite if it did not, None if that is unknown.
         metrics_problem: why there are no metrics.
         reports_no_leader: it has said so, although it sends neither a status nor metrics.
@@ -126,8 +162,12 @@ class Contact:
     url: str
     failure: Failure | None = None
     refusal: str = ""
-    status: StatusResponse | None = None
+    status: pb.StatusResponse | None = None
+    other_cluster_id: int = 0
+    listed: tuple[pb.Member, ...] = ()
+    is_steady: bool = True
     applied_before: int = 0
+    revision_before: int = 0
     read_s: float | None = None
     metrics: Metrics | None = None
     metrics_problem: str = ""
@@ -141,6 +181,17 @@ class Contact:
         if self.status is not None:
             return self.status.header.member_id
         return 0 if self.metrics is None else self.metrics.member_id
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether a quorum has confirmed its read."""
+        return self.read_s is not None and self.read_s < math.inf
+
+    @property
+    def view(self) -> View:
+        """What the member says about the cluster."""
+        members = frozenset((one.ID, one.isLearner, frozenset(one.peerURLs)) for one in self.listed)
+        return View(self.status.leader, self.status.raftTerm, members) if self.status else View(0, 0, members)
 
     @property
     def has_leader(self) -> bool | None:
@@ -167,6 +218,7 @@ class Member:
 
     Attributes:
         peer_ports: by peer URL with TLS; None if there was no handshake.
+        peer_answer: None if nothing responds at its peer URLs, or if it responds to clients.
         hash: a text says why there is none. None if it was not requested.
     """
 
@@ -177,6 +229,7 @@ class Member:
     client_urls: tuple[str, ...] = ()
     contact: Contact | None = None
     peer_ports: Mapping[str, Port | None] = field(default_factory=dict)
+    peer_answer: PeerAnswer | None = None
     hash: Hash | str | None = None
 
     @property
@@ -185,7 +238,7 @@ class Member:
         return self.name or f"{self.id:x}"
 
     @property
-    def status(self) -> StatusResponse | None:
+    def status(self) -> pb.StatusResponse | None:
         """The member's status, if it has sent one."""
         return None if self.contact is None else self.contact.status
 
@@ -206,6 +259,8 @@ class Observations:
 
     Attributes:
         endpoints: the contacts at the given endpoints.
+        cluster_id: that of `members`; 0 if none has sent a status.
+        hash_problem: why the keys were not compared, if `--hash` was not given.
         member_list_problem: why the cluster's list is missing. `members` then has only those that responded.
         committed_before: the highest commit index at the beginning of the examination.
         is_auth_enabled: None if no member has shown it.
@@ -215,7 +270,9 @@ class Observations:
     now: float
     endpoints: tuple[Contact, ...] = ()
     members: tuple[Member, ...] = ()
+    cluster_id: int = 0
     member_list_problem: str = ""
+    hash_problem: str = ""
     committed_before: int = 0
     is_auth_enabled: bool | None = None
     login_failure: Failure | None = None

@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import asdict, dataclass
 from enum import IntEnum
+from typing import TYPE_CHECKING, Final
 
+from etcdpy.doctor.pages import page_of
+from etcdpy.escaping import printable
 from etcdpy.redaction import hide_in_message
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+_BEFORE_COMMAND: Final = ": etcdpyctl "
 
 
 class Level(IntEnum):
@@ -22,8 +31,10 @@ class Finding:
 
     Attributes:
         code: its name for programs and in the manual.
+        remedy: may end with `: etcdpyctl ARGUMENTS`, which is then shown as a whole command.
         member_ids: the members that have it; none if it concerns the cluster or the client.
         cause: for a member that does not respond, the code of the failed connection.
+        endpoints: those of the command, if they are not the report's.
     """
 
     level: Level
@@ -32,6 +43,38 @@ class Finding:
     remedy: str
     member_ids: tuple[int, ...] = ()
     cause: str = ""
+    endpoints: tuple[str, ...] = ()
+
+    @property
+    def advice(self) -> str:
+        """The remedy without its command."""
+        advice, colon, _ = self.remedy.partition(_BEFORE_COMMAND)
+        return advice + colon[:1]
+
+
+@dataclass(frozen=True, slots=True)
+class Program:
+    """How a command reaches the cluster.
+
+    Attributes:
+        flags: those of the connection, without the endpoints.
+        has_endpoints_variable: whether ETCDCTL_ENDPOINTS is set, which forbids the flag.
+    """
+
+    flags: Sequence[str] = ()
+    has_endpoints_variable: bool = False
+
+    def command(self, finding: Finding, report: Report) -> str:
+        """Return the command of a remedy for a shell, or an empty text."""
+        arguments = finding.remedy.partition(_BEFORE_COMMAND)[2]
+        if not arguments:
+            return ""
+        urls = shlex.quote(",".join(finding.endpoints or report.endpoints))
+        if self.has_endpoints_variable:
+            start = f"ETCDCTL_ENDPOINTS={urls} etcdpyctl"
+        else:
+            start = f"etcdpyctl --endpoints={urls}"
+        return safe_text(" ".join([start, *map(shlex.quote, self.flags), arguments]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,8 +106,9 @@ class Report:
 
     Attributes:
         title, summary: the verdict in a few words, and the state of the quorum in sentences.
-        failures_survived: how many more voting members may fail; None if that is unknown or there is no
-            quorum.
+        failures_survived: how many more voting members may fail; None if that is unknown or the cluster
+            cannot write.
+        endpoints: the given ones that lead to working voters of the examined cluster, for commands.
         notes: facts that need no action.
         unarchived_age_s: the age of the oldest change that is not in the backup; None without a known backup.
     """
@@ -73,6 +117,7 @@ class Report:
     title: str
     summary: str
     failures_survived: int | None
+    endpoints: tuple[str, ...]
     notes: tuple[str, ...]
     unarchived_age_s: int | None
     members: tuple[MemberRow, ...]
@@ -80,8 +125,9 @@ class Report:
     unchecked: tuple[Unchecked, ...]
 
 
-def report_json(report: Report) -> dict[str, object]:
+def report_json(report: Report, program: Program | None = None) -> dict[str, object]:
     """Return a report as JSON. Ids are hexadecimal, as commands take them."""
+    program = program or Program()
     return {
         "status": report.level.name.lower(),
         "title": report.title,
@@ -90,12 +136,12 @@ def report_json(report: Report) -> dict[str, object]:
         "notes": [safe_text(note) for note in report.notes],
         "unarchived_age_seconds": report.unarchived_age_s,
         "members": [_safe_fields(asdict(row)) for row in report.members],
-        "findings": [_finding_json(finding) for finding in report.findings],
+        "findings": [_finding_json(one, program.command(one, report)) for one in report.findings],
         "unchecked": [_safe_fields(asdict(one)) for one in report.unchecked],
     }
 
 
-def _finding_json(finding: Finding) -> dict[str, object]:
+def _finding_json(finding: Finding, command: str) -> dict[str, object]:
     return {
         "level": finding.level.name.lower(),
         "code": finding.code,
@@ -103,6 +149,8 @@ def _finding_json(finding: Finding) -> dict[str, object]:
         "members": [f"{member_id:x}" for member_id in finding.member_ids],
         "text": safe_text(finding.text),
         "remedy": safe_text(finding.remedy),
+        **({"command": command} if command else {}),
+        "page": page_of(finding.code),
     }
 
 
@@ -111,5 +159,5 @@ def _safe_fields(fields: dict[str, object]) -> dict[str, object]:
 
 
 def safe_text(text: str) -> str:
-    """Remove control characters and the credentials of URLs. Parts of each text come from servers."""
-    return hide_in_message("".join(letter if letter.isprintable() else "?" for letter in text))
+    """Escape control characters and hide the credentials of URLs. Parts of each text come from servers."""
+    return hide_in_message(printable(text))

@@ -28,15 +28,17 @@ if TYPE_CHECKING:
 PAGE_BYTES_MAX: Final = 8 << 20
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.\d (\d{3})")
 _LENGTH: Final = re.compile(rb"^content-length: *(\d{1,12})", re.IGNORECASE | re.MULTILINE)
+_CLUSTER_ID: Final = re.compile(rb"^x-etcd-cluster-id: *([0-9a-f]{1,16})", re.IGNORECASE | re.MULTILINE)
 _DATE: Final = re.compile(rb"^date: *(.*)$", re.IGNORECASE | re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """The body of an HTTP response, and what its date tells about the server's clock."""
+    """The body of an HTTP response, the server's clock, and the cluster that a peer port names."""
 
     text: str
     clock: ClockOffset | None
+    cluster_id: int = 0
 
 
 class Dialer:
@@ -144,7 +146,8 @@ class Dialer:
         date = _parse_date(head)
         # The date was taken between these two times, and its fraction of a second was dropped.
         clock = None if date is None else ClockOffset(date - received_at, date + 1 - sent_at)
-        return Page(body.decode("utf-8", "replace"), clock)
+        cluster = _CLUSTER_ID.search(head)
+        return Page(body.decode("utf-8", "replace"), clock, int(cluster[1], 16) if cluster else 0)
 
     def _exchange(self, connection: socket.socket, path: str, timeout_s: float) -> bytes:
         """Send a request in HTTP/1.0, whose response has no chunks."""

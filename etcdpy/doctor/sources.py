@@ -75,6 +75,7 @@ class Access:
         settings: the given endpoints, TLS, the user or token, and the time limit of each step.
         uses_certificate_user: whether calls have the rights of the name in the client's certificate.
         hash_timeout_s: the time limit for hashes; None leaves them out.
+        hashes_only_if_cheap: leave them out for large databases, and accept a refusal.
         ports: earlier handshakes without a certificate, by URL. A member logs each one that it refuses, so
             repeated examinations share them.
     """
@@ -82,6 +83,7 @@ class Access:
     settings: Settings
     uses_certificate_user: bool = True
     hash_timeout_s: float | None = None
+    hashes_only_if_cheap: bool = False
     ports: dict[str, Port | None] = field(default_factory=dict)
 
     def dialer(self, url: str) -> Dialer:

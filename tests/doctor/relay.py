@@ -23,6 +23,7 @@ class Relay:
         self.rewrite = bytes
         self.received = bytearray()
         self._is_listening = threading.Event()
+        self._senders = {}  # by the task of a connection
 
     def __enter__(self):
         self._thread = threading.Thread(target=lambda: asyncio.run(self._serve()))
@@ -33,6 +34,16 @@ class Relay:
     def __exit__(self, *_):
         self._loop.call_soon_threadsafe(self._stop.set)
         self._thread.join()
+
+    def end_refused(self):
+        """End the connections for which `delay_s` returns None now, instead of at their next bytes."""
+
+        def cancel():
+            for task, sender in self._senders.items():
+                if self.delay_s(sender) is None:
+                    task.cancel()
+
+        self._loop.call_soon_threadsafe(cancel)
 
     async def _serve(self):
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
@@ -46,6 +57,9 @@ class Relay:
         try:
             first = await reader.read(1 << 16)
             sender = int(found[1], 16) if (found := SENDER.search(first)) else 0
+            if self.delay_s(sender) is None:
+                return
+            self._senders[asyncio.current_task()] = sender
             responses, target = await asyncio.open_connection("127.0.0.1", self._target_port)
             writers.append(target)
             await asyncio.gather(
@@ -55,6 +69,7 @@ class Relay:
         except (OSError, asyncio.CancelledError):
             pass
         finally:
+            self._senders.pop(asyncio.current_task(), None)
             for one in writers:
                 one.close()
 

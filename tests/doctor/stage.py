@@ -5,6 +5,7 @@ import datetime
 import functools
 import itertools
 import json
+from collections import defaultdict
 from contextlib import ExitStack
 from dataclasses import replace
 
@@ -16,6 +17,7 @@ from tests.support.pki import Authority
 from tests.support.programs import without_self_maintenance
 from tests.support.quorum import MixedCluster
 from tests.support.server import Server
+from tests.support.waiting import eventually
 
 DAY = datetime.timedelta(days=1)
 # Without syncs, a busy machine causes no slow disk.
@@ -25,9 +27,35 @@ SINGLE = (*CLUSTER, "--election-timeout=100", "--heartbeat-interval=10")
 PATIENT = ("--dial-timeout=30s", "--command-timeout=30s")
 # For troubles that make doctor wait until its limit.
 IMPATIENT = ("--dial-timeout=1s", "--command-timeout=1s")
+# A busy machine can cause these in any cluster. `test_rules.py` has their limits.
+BY_LOAD = {"slow-network", "frequent-elections", "slow-disk", "volume-low"}
 
 
-class RelayedCluster(MixedCluster):
+class StagedCluster(MixedCluster):
+    """A cluster in which each member can have flags of its own, in `own_flags` by its name."""
+
+    def __init__(self, directory, kinds, flags):
+        super().__init__(directory, kinds, flags)
+        self.own_flags = defaultdict(list)
+
+    def _arguments(self, member):
+        return [*super()._arguments(member), *self.own_flags[member.name]]
+
+    def restart(self, member, *flags):
+        """Restart a member with more flags, and wait until it serves."""
+        self.stop_member(member)
+        self.own_flags[member.name] += flags
+        self.start_member(member)
+
+    def change_value(self, member, old, new):
+        """Change bytes in the database of a member, as a failing disk does."""
+        self.stop_member(member)
+        path = self.directory / member.name / "member/snap/db"
+        path.write_bytes(path.read_bytes().replace(old, new))
+        self.start_member(member)
+
+
+class RelayedCluster(StagedCluster):
     """A cluster in which a relay is in front of each peer port."""
 
     def __init__(self, directory, kinds, flags):
@@ -38,6 +66,12 @@ class RelayedCluster(MixedCluster):
     def _arguments(self, member):
         listening = f"--listen-peer-urls=http://127.0.0.1:{self._listening[member.name]}"
         return [listening if "--listen-peer" in one else one for one in super()._arguments(member)]
+
+    def refuse(self, dials):
+        """Refuse these dials and no others. Each is the id of its sender and the name of its target."""
+        for name, relay in self.relays.items():
+            relay.delay_s = lambda sender, name=name: None if (sender, name) in dials else 0
+            relay.end_refused()
 
 
 class Shared:
@@ -114,7 +148,7 @@ class Stage:
     def cluster(self, *flags, kinds=(), relayed=False):
         """Return a cluster that has a leader, by default of three members."""
         kinds, directory = kinds or [self.kind] * 3, next(self._directories)
-        cluster = (RelayedCluster if relayed else MixedCluster)(directory, kinds, (*CLUSTER, *flags))
+        cluster = (RelayedCluster if relayed else StagedCluster)(directory, kinds, (*CLUSTER, *flags))
         for relay in cluster.relays.values() if relayed else ():
             self.stack.enter_context(relay)
         self.stack.enter_context(cluster).leader()
@@ -127,6 +161,26 @@ class Stage:
     def client(self, member, **settings):
         """Return a client of one server."""
         return self.stack.enter_context(Client(member.endpoint, timeout=30, **settings))
+
+
+def finding(report, code):
+    """Return the only finding with this code."""
+    (found,) = (one for one in report["findings"] if one["code"] == code)
+    return found
+
+
+def wait_for(stage, arguments, expected):
+    """Return the first report with exactly these findings. etcd measures round trips twice a minute."""
+    reports = []
+
+    def has_expected():
+        reports.append(stage.doctor(*arguments))
+        found = codes(reports[-1]) - (BY_LOAD - expected)
+        assert found == expected, reports[-1]
+        return True
+
+    eventually(has_expected, 90 if "slow-network" in expected else 30)
+    return reports[-1]
 
 
 def codes(report):

@@ -1,15 +1,30 @@
 """What `doctor` finds in clusters of etcdpy and of etcd in which one thing is wrong."""
 
+import os
 import re
+import shutil
+import socket
+import subprocess
 from contextlib import ExitStack
 from email.utils import formatdate, parsedate_to_datetime
+from pathlib import Path
 
 import pytest
 
 from etcdpy.client import rpcs
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
-from tests.doctor.stage import IMPATIENT, Shared, Stage, codes
+from tests.doctor.stage import (
+    BY_LOAD,
+    CLUSTER,
+    IMPATIENT,
+    Shared,
+    Stage,
+    StagedCluster,
+    codes,
+    finding,
+    wait_for,
+)
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.groups import installed_program
 from tests.support.programs import built_kind
@@ -20,8 +35,6 @@ slow, external = pytest.mark.slow, pytest.mark.external
 
 QUOTA_BYTES = 10_000_000
 QUOTA = f"--quota-backend-bytes={QUOTA_BYTES}"
-# A busy machine can cause these in any cluster. `test_rules.py` has their limits.
-BY_LOAD = {"slow-network", "frequent-elections", "slow-disk"}
 
 
 def dead_member(stage):
@@ -185,16 +198,65 @@ def open_port(stage, port):
     return (socket_url,)
 
 
-def different_data(stage):
+def different_data(stage, *flags):
     cluster = stage.cluster()
     stage.client(cluster.leader()).put("key", "A" * 40)
     cluster.wait_for_revision(2)
     damaged = cluster.followers()[0]
-    cluster.stop_member(damaged)
-    path = cluster.directory / damaged.name / "member/snap/db"
-    path.write_bytes(path.read_bytes().replace(b"A" * 40, b"B" * 40))
-    cluster.start_member(damaged)
-    return damaged.endpoint, "--hash"
+    cluster.change_value(damaged, b"A" * 40, b"B" * 40)
+    return damaged.endpoint, *flags
+
+
+def two_leaders(stage, *, gives_all):
+    """One member is forced while the others run on behind a broken network."""
+    cluster = stage.cluster()
+    forced, other, _ = cluster.members
+    cluster.restart(forced, "--force-new-cluster", f"--listen-peer-urls=http://127.0.0.1:{free_ports(1)[0]}")
+    return (",".join(cluster.endpoints) if gives_all else other.endpoint,)
+
+
+def restored_beside_old_members(stage, *, alone):
+    """The restored member serves alone, or waits for two others that were not restored."""
+    cluster = stage.cluster()
+    restored, other, _ = cluster.members
+    snapshot, directory = stage.directory / "snapshot", cluster.directory / restored.name
+    assert stage.ctl(f"--endpoints={restored.endpoint}", "snapshot", "save", str(snapshot))[0] == 0
+    cluster.kill(restored)
+    shutil.rmtree(directory)
+    peers = ",".join(f"{one.name}={one.peer_url}" for one in ([restored] if alone else cluster.members))
+    flags = (f"--data-dir={directory}", f"--name={restored.name}", f"--initial-cluster={peers}")
+    flags += (f"--initial-advertise-peer-urls={restored.peer_url}",)
+    flags += () if alone else ("--initial-cluster-token=restored",)
+    tool = Path(stage.kind.command[0]).with_name("etcdpyutl" if is_etcdpy(stage) else "etcdutl")
+    subprocess.run([tool, "snapshot", "restore", snapshot, *flags], check=True, capture_output=True)
+    cluster.launch(restored)
+    return other.endpoint, *IMPATIENT
+
+
+def is_etcdpy(stage):
+    return "etcdpy" in stage.kind.name
+
+
+def waiting_for_a_quorum(stage):
+    """Two of five run, and one of them has been restarted."""
+    cluster = stage.cluster(kinds=[stage.kind] * 5)
+    for member in cluster.members[1:]:
+        cluster.kill(member)
+    cluster.launch(cluster.members[1])
+    return cluster.members[0].endpoint, *IMPATIENT
+
+
+def broken_link(stage):
+    cluster = stage.cluster(relayed=True)
+    one, other = cluster.followers()
+    cluster.refuse({(cluster.id_of(one), other.name), (cluster.id_of(other), one.name)})
+    return (one.endpoint,)
+
+
+def with_own_flag(stage, flag):
+    cluster = stage.cluster()
+    cluster.restart(cluster.followers()[0], flag)
+    return (cluster.members[0].endpoint,)
 
 
 def advertising(stage, port):
@@ -237,7 +299,22 @@ TROUBLES = [
     trouble("different-clusters", lambda s: (f"{s.server().endpoint},{s.server().endpoint}",), slow),
     trouble("alarm-nospace", lambda s: alarm(s, pb.NOSPACE), slow),
     trouble("alarm-corrupt", lambda s: alarm(s, pb.CORRUPT), external),
-    trouble("different-data", different_data, slow),
+    trouble("different-data", lambda s: different_data(s, "--hash"), slow),
+    trouble("different-data", different_data, slow, name="different data without --hash"),
+    trouble("split-cluster force-flag", lambda s: two_leaders(s, gives_all=True), slow),
+    trouble("split-cluster force-flag", lambda s: two_leaders(s, gives_all=False), slow, name="found leader"),
+    trouble(
+        "different-clusters", lambda s: restored_beside_old_members(s, alone=True), slow, name="restored"
+    ),
+    trouble(
+        "different-clusters",
+        lambda s: restored_beside_old_members(s, alone=False),
+        slow,
+        name="restored and waiting",
+    ),
+    trouble("no-quorum dead-member waiting-member", waiting_for_a_quorum, slow),
+    trouble("broken-link", broken_link, slow),
+    trouble("different-flags", lambda s: with_own_flag(s, "--quota-backend-bytes=1000000000"), slow),
     trouble("quota", nearly_full, slow),
     trouble("fragmented", lambda s: rewritten(s, compacts=True), slow),
     trouble("never-compacted", lambda s: rewritten(s, compacts=False), external),
@@ -250,18 +327,6 @@ TROUBLES = [
     trouble("open-client-port", lambda s: open_port(s, "client"), slow, external),
     trouble("open-peer-port", lambda s: open_port(s, "peer"), slow, external),
 ]
-
-
-def wait_for(stage, arguments, expected):
-    """Return the first report with exactly these findings. etcd measures round trips twice a minute."""
-    reports = []
-
-    def found():
-        reports.append(stage.doctor(*arguments))
-        return codes(reports[-1]) - (BY_LOAD - expected)
-
-    eventually(lambda: found() == expected, 90 if "slow-network" in expected else 30)
-    return reports[-1]
 
 
 @pytest.mark.parametrize(("expected", "prepare"), TROUBLES)
@@ -341,4 +406,65 @@ def test_older_releases_of_etcd_are_healthy(release, tmp_path, ctl):
         client.compact(4, physical=True)
         enable_auth(client)
         report = wait_for(stage, [cluster.members[0].endpoint, f"--user=root:{PASSWORD}", "--hash"], set())
-        assert {one["check"] for one in report["unchecked"]} <= {"round trips"}
+        assert {one["check"] for one in report["unchecked"]} <= {"round trips", "the volume", "some flags"}
+
+
+@slow
+def test_a_member_that_waits_to_join_is_not_told_to_start(stage, candidate):
+    cluster = stage.cluster(kinds=[stage.kind, candidate, candidate])
+    first, second, third = cluster.members
+    cluster.kill(third)
+    shutil.rmtree(cluster.directory / third.name)
+    cluster.own_flags[third.name].append(f"--join=http://127.0.0.1:{free_ports(1)[0]}")
+    cluster.kill(second)
+    cluster.launch(third)
+    report = wait_for(stage, [first.endpoint, *IMPATIENT], {"no-quorum", "dead-member", "waiting-member"})
+    assert finding(report, "waiting-member")["text"] == "m3 runs without data, and waits to join."
+
+
+@slow
+def test_names_that_only_the_members_resolve_are_no_trouble(stage, monkeypatch):
+    """As a compose cluster looks from its host: `localhost` stands for the name of a container."""
+    cluster = StagedCluster(stage.directory / "cluster", [stage.kind] * 3, CLUSTER)
+    for member in cluster.members:
+        member.peer_host = "localhost"
+        cluster.own_flags[member.name].append(f"--advertise-client-urls=http://localhost:{free_ports(1)[0]}")
+    stage.stack.enter_context(cluster).leader()
+    resolve = socket.getaddrinfo
+
+    def resolve_on_host(host, *arguments):
+        if host == "localhost":
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return resolve(host, *arguments)
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve_on_host)
+    report = wait_for(stage, [cluster.members[0].endpoint], set())
+    assert (report["title"], report["failures_survived"]) == (
+        "Nothing was found, but not all members were examined",
+        None,
+    )
+    assert wait_for(stage, [",".join(cluster.endpoints)], set())["failures_survived"] == 1
+    cluster.kill(cluster.members[2])
+    report = wait_for(stage, [cluster.members[0].endpoint], {"dead-member"})
+    assert "start it with its data directory" in finding(report, "dead-member")["remedy"]
+
+
+@external
+def test_a_volume_that_fills_up(candidate, tmp_path, ctl):
+    """The volume is a file system in a mount namespace of the member."""
+    volume = tmp_path / "volume"
+    volume.mkdir()
+    mount = f'mount -t tmpfs -o size=200m tmpfs {volume} && exec "$@"'
+    with ExitStack() as stack:
+        stage = Stage(Shared(candidate, tmp_path, stack), tmp_path, stack, ctl)
+        cluster = StagedCluster(tmp_path / "cluster", [candidate] * 3, CLUSTER)
+        first, _, third = cluster.members
+        third.command_prefix = (installed_program("unshare"), "-rm", "sh", "-c", mount, "sh")
+        cluster.own_flags[third.name].append(f"--data-dir={volume}/data")
+        stack.enter_context(cluster).leader()
+        inside = Path(f"/proc/{third.process.pid}/root{volume}")
+        for left, code, survived in ((20_000_000, "volume-low", 1), (0, "volume-full", 0)):
+            with (inside / code).open("wb") as file:
+                os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(inside).free - left)
+            report = wait_for(stage, [first.endpoint], {code})
+            assert report["failures_survived"] == survived

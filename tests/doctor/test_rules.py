@@ -2,14 +2,16 @@
 
 import json
 import math
+import re
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from etcdpy.ctl.doctor_text import report_text
 from etcdpy.doctor.causes import Cause, Failure
 from etcdpy.doctor.gathering import may_receive_token
-from etcdpy.doctor.metrics import parse_command_line, parse_metrics
+from etcdpy.doctor.metrics import SHARED_FLAGS, parse_command_line, parse_metrics
 from etcdpy.doctor.observations import (
     Backup,
     Certificate,
@@ -20,9 +22,12 @@ from etcdpy.doctor.observations import (
     Member,
     Metrics,
     Observations,
+    PeerAnswer,
     Port,
+    Volume,
 )
-from etcdpy.doctor.report import Level, report_json
+from etcdpy.doctor.pages import PAGES, page_of
+from etcdpy.doctor.report import Level, Program, report_json
 from etcdpy.doctor.rules import judge
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -38,6 +43,10 @@ def durations(*seconds):
 
 def port(days=365, needs_certificate=True):
     return Port(certificates=(Certificate("CN=etcd", NOW + days * DAY),), needs_certificate=needs_certificate)
+
+
+def listing(*numbers):
+    return tuple(pb.Member(ID=number) for number in numbers)
 
 
 def member(number, status=None, metrics=None, contact=None, **fields):
@@ -62,13 +71,16 @@ def member(number, status=None, metrics=None, contact=None, **fields):
         started_at=NOW - 3600,
         leader_changes=1,
         keys=100,
+        history_id=1,
         log_syncs=durations(*[0.003] * 100),
         round_trips=dict.fromkeys(peers, durations(0.001, 0.001)),
         connected_peers=frozenset(peers),
+        volumes=(Volume("data", 1000 * MB, 900 * MB),),
     )
     usual_contact = Contact(
         url=url,
         status=pb.StatusResponse(**usual_status | (status or {})),
+        listed=listing(1, 2, 3),
         applied_before=9000,
         read_s=0.01,
         metrics=replace(usual_metrics, **metrics or {}),
@@ -82,8 +94,8 @@ def member(number, status=None, metrics=None, contact=None, **fields):
 
 
 def report(*members, **fields):
-    usual = Observations(now=NOW, committed_before=9000, is_auth_enabled=False)
-    return judge(replace(usual, endpoints=(members[0].contact,), members=members, **fields))
+    usual = Observations(now=NOW, cluster_id=7, committed_before=9000, is_auth_enabled=False)
+    return judge(replace(usual, members=members, **{"endpoints": (members[0].contact,)} | fields))
 
 
 def codes(*members, **fields):
@@ -95,7 +107,12 @@ def silent(number, cause):
 
 
 def revision(number):
-    return {"header": {"member_id": 3, "revision": number}}
+    return {"header": {"cluster_id": 7, "member_id": 3, "revision": number}}
+
+
+def volume(available, size=1000 * MB):
+    volumes = (Volume("data", 1000 * MB, 900 * MB), Volume("wal", size, available))
+    return {"metrics": {"volumes": volumes, "quota_bytes": 2048 * MB}}
 
 
 def trips(*seconds, **flags):
@@ -138,7 +155,20 @@ THIRD_MEMBER = [
     ("alarm-corrupt", {"status": {"errors": ["alarm:CORRUPT"]}}),
     ("quota", {"status": {"dbSize": 1700 * MB, "dbSizeInUse": 1000 * MB}, "metrics": {"keys": 5000}}),
     ("", {"status": {"dbSize": 1600 * MB, "dbSizeInUse": 1000 * MB}, "metrics": {"keys": 5000}}),
-    ("", {"status": {"dbSizeQuota": -1}}),
+    ("different-flags", {"status": {"dbSizeQuota": -1}}),
+    ("different-data", {"status": revision(4999), "contact": {"revision_before": 4999}}),
+    ("", {"status": revision(5001), "contact": {"revision_before": 5000}}),
+    ("different-histories", {"metrics": {"history_id": 2}, "contact": NO_READ, "status": {"leader": 0}}),
+    ("split-cluster", {"status": {"leader": 3}, "contact": {"listed": listing(3)}}),
+    ("split-cluster", {"status": {"raftTerm": 9}}),
+    ("", {"status": {"leader": 3, "raftTerm": 9}, "contact": {"is_steady": False}}),
+    ("different-members", {"contact": {"listed": listing(1, 2, 3, 4)}}),
+    ("broken-link", {"metrics": {"connected_peers": frozenset({1})}}),
+    ("volume-full", volume(0)),
+    ("volume-full", volume(200 * MB, 50_000 * MB)),
+    ("volume-low", volume(150 * MB)),
+    ("", volume(250 * MB)),
+    ("", volume(50_000 * MB, 1_000_000 * MB)),
     ("fragmented", {"status": {"dbSize": 50 * MB}}),
     ("never-compacted", {"status": revision(20_000)}),
     ("never-compacted", {"status": {"dbSize": 80 * MB, "dbSizeInUse": 70 * MB}}),
@@ -177,7 +207,124 @@ THIRD_MEMBER = [
 
 @pytest.mark.parametrize(("expected", "changes"), THIRD_MEMBER)
 def test_findings_of_one_member(expected, changes):
-    assert codes(member(1), member(2), member(3, **changes)) == expected
+    others = (member(number, contact={"revision_before": 5000}) for number in (1, 2))
+    assert codes(*others, member(3, **changes)) == expected
+
+
+def linked(size, missing):
+    """Return members under the leader 1. `missing` has the dials that fail: `12` is from 1 to 2."""
+    numbers = range(1, size + 1)
+    members = []
+    for one in numbers:
+        peers = frozenset(other for other in numbers if other != one and f"{one}{other}" not in missing)
+        is_cut_off = f"1{one}" in missing and f"{one}1" in missing
+        changes = {"status": {"leader": 0}, "contact": NO_READ} if is_cut_off else {}
+        members.append(member(one, metrics={"connected_peers": peers}, **changes))
+    return members
+
+
+@pytest.mark.parametrize(
+    ("size", "missing", "survived", "expected"),
+    [
+        (3, "", 1, ""),
+        (3, "23", 1, "broken-link"),
+        (3, "23 32", 0, "broken-link"),
+        (3, "13 23", 1, "wrong-peer-url"),
+        (3, "13 23 12 32", 0, "wrong-peer-url"),
+        (3, "13 31", 0, "cut-off-member broken-link"),
+        (5, "", 2, ""),
+        (5, "23 32", 1, "broken-link"),
+        (5, "12 21 13 31", 1, "cut-off-member broken-link"),
+        (5, "23 32 24 42 25 52 34 43 35 53 45 54", 0, "broken-link"),
+        (5, "34 43 35 53 45 54", 0, "broken-link"),
+    ],
+)
+def test_the_connections_decide_how_many_may_fail(size, missing, survived, expected):
+    members = linked(size, missing.split())
+    assert (report(*members).failures_survived, codes(*members)) == (survived, expected)
+
+
+def test_no_failure_is_promised_without_room_or_with_an_alarm_or_a_split():
+    def survived(**changes):
+        return report(member(1), member(2), member(3, **changes)).failures_survived
+
+    assert (survived(**volume(0)), survived(**volume(150 * MB))) == (0, 1)
+    assert survived(status={"errors": ["alarm:NOSPACE"]}) is None
+    assert survived(status={"leader": 3}) is None
+    assert survived(status={"raftAppliedIndex": 8990}, contact=NO_READ) == 0
+
+
+def test_a_split_gets_no_remedy_that_discards_a_side():
+    forced = member(1, metrics={"connected_peers": frozenset()}, contact={"listed": listing(1)})
+    others = [member(one, {"leader": 2}, {"connected_peers": frozenset({2, 3})}) for one in (2, 3)]
+    hashed = [replace(one, hash=Hash(9, 2, one.status.leader)) for one in (forced, *others)]
+    (finding,) = report(*hashed).findings
+    assert (finding.code, finding.level, finding.member_ids) == ("split-cluster", Level.FAILING, (1,))
+    assert "Save a snapshot of each side" in finding.remedy
+
+
+def test_endpoints_that_are_a_copy_or_were_removed():
+    members = [member(number) for number in (1, 2, 3)]
+
+    def with_endpoint(other):
+        return codes(*members, endpoints=(members[0].contact, replace(other.contact, url="https://other:1")))
+
+    assert with_endpoint(member(1)) == ""
+    assert with_endpoint(member(1, metrics={"started_at": NOW})) == "duplicate-member"
+    assert with_endpoint(member(4, contact=NO_READ)) == "removed-member"
+
+
+@pytest.mark.parametrize(
+    ("flag", "one", "other", "differs"),
+    [
+        ("auto-compaction-retention", "1", "60m", False),
+        ("auto-compaction-retention", "0", "", False),
+        ("auto-compaction-retention", "1h", "0", True),
+        ("pre-vote", "true", "1", False),
+        ("max-request-bytes", "1572864", "9000000", True),
+        ("listen-peer-urls", "https://a:1", "https://b:1", False),
+    ],
+)
+def test_flags_are_compared_by_their_meaning(flag, one, other, differs):
+    members = (member(1, metrics={"flags": {flag: one}}), member(2, metrics={"flags": {flag: other}}))
+    assert codes(*members, member(3)) == ("different-flags" if differs else "")
+
+
+@pytest.mark.parametrize(
+    ("cause", "answer", "expected", "advice"),
+    [
+        (Cause.CLOSED_PORT, None, "dead-member", "start it with its data directory"),
+        (Cause.UNKNOWN_NAME, None, "dead-member", "start it with its data directory"),
+        (Cause.CLOSED_PORT, PeerAnswer(is_empty=True), "waiting-member", "Do not start it again"),
+        (Cause.NO_RESPONSE, PeerAnswer(cluster_id=7), "waiting-member", "Leave it running"),
+        (Cause.CLOSED_PORT, PeerAnswer(cluster_id=8), "different-clusters", "save a snapshot of each side"),
+    ],
+)
+def test_the_peer_port_tells_a_stopped_member_from_a_running_one(cause, answer, expected, advice):
+    others = [member(number, metrics={"connected_peers": frozenset({1, 2})}) for number in (1, 2)]
+    found = report(*others, replace(silent(3, cause), peer_answer=answer))
+    assert ([one.code for one in found.findings], found.failures_survived) == ([expected], 0)
+    assert advice in found.findings[0].remedy
+
+
+def test_the_names_of_containers_need_not_resolve_on_the_host():
+    def hidden(number):
+        contact = Contact(url=f"https://m{number}:2379", failure=Failure(Cause.UNKNOWN_NAME))
+        return replace(member(number), contact=contact, peer_urls=(f"https://m{number}:2380",))
+
+    found = report(member(1), hidden(2), hidden(3))
+    assert (found.level, found.failures_survived) == (Level.HEALTHY, None)
+    assert {one.member for one in found.unchecked} >= {"m2", "m3"}
+    assert report(member(1), member(2), hidden(3)).failures_survived == 1
+
+
+def test_each_page_of_a_finding_exists():
+    for code in (*PAGES, "another", "backup-another"):
+        path, _, anchor = page_of(code).partition("#")
+        headings = re.findall(r"^#+ (.*)", (Path(__file__).parents[2] / path).read_text(), re.MULTILINE)
+        assert anchor in ("", *(re.sub(r"[^\w -]", "", one).lower().replace(" ", "-") for one in headings)), (
+            code
+        )
 
 
 def test_a_login_protects_the_client_port():
@@ -203,7 +350,12 @@ def test_a_learner_is_no_part_of_the_quorum():
 
 def test_the_remedy_for_an_unstarted_learner_has_a_command_that_can_be_copied():
     found = report(member(1), replace(member(3, is_learner=True), contact=None))
-    assert "      etcdpyctl member remove 3" in report_text(found, has_borders=False).splitlines()
+    command = "etcdpyctl --endpoints=https://10.0.0.1:2379 member remove 3"
+    assert f"      {command}" in report_text(found, has_borders=False).splitlines()
+    (shown,) = report_json(found, Program(["--cacert=my ca"], has_endpoints_variable=True))["findings"]
+    assert shown["command"] == (
+        "ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 etcdpyctl '--cacert=my ca' member remove 3"
+    )
 
 
 def archiving(number, age_s=0.0, changes=None, **backup):
@@ -252,12 +404,12 @@ def test_a_member_that_receives_nothing_does_not_vouch_for_the_backup():
 
 def test_a_learner_for_backup_is_neither_promoted_nor_removed():
     learner = archiving(3, changes={"contact": {"read_s": None}, "is_learner": True})
-    old = member(1, status={"version": "3.6.18"}, metrics={"connected_peers": frozenset()})
-    found = report(old, learner)
+    found = report(member(1, status={"version": "3.6.18"}), learner)
     assert found.findings == ()
     assert all(word in found.notes[1] for word in ("m3 is a learner", "--max-learners", "--cluster"))
     assert codes(archiving(1), learner) == "learner"
 
+    old = member(1, status={"version": "3.6.18"}, metrics={"connected_peers": frozenset()})
     down = replace(silent(3, Cause.CLOSED_PORT), is_learner=True)
     assert codes(old, down) == "dead-member learner"
     found = report(old, replace(down, name="etcd-backup"))
@@ -291,6 +443,7 @@ def test_what_was_not_checked_is_not_called_healthy():
 
 def test_many_findings_fit_on_a_screen_and_show_no_secret():
     changes = {"status": {"dbSize": 1900 * MB}, "metrics": {"log_syncs": durations(*[0.02] * 10)}}
+    changes["metrics"]["flags"] = dict.fromkeys(SHARED_FLAGS, "1000")
     odd = member(3, **changes, name="\x1b[2Jhttp://me:hunter2@host")
     found = report(member(1, **changes), member(2, **changes), odd)
     text = report_text(found, has_borders=False)

@@ -1,12 +1,26 @@
-"""Judges observations. A rule is a pure function that yields findings, and the checks that it cannot make."""
+"""Judges observations. A rule is a pure function that yields findings, and the checks that it cannot make.
+
+To add one, put it into `RULES`, give its code a page in `doctor/pages.py` and a row in the manual.
+"""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.doctor.report import Finding, Level, MemberRow, Report, Unchecked
-from etcdpy.doctor.rules import availability, backup, data, identity, security, timing
-from etcdpy.doctor.rules.quorum import Quorum, find_quorum
+from etcdpy.doctor.rules import (
+    availability,
+    backup,
+    data,
+    identity,
+    members,
+    network,
+    security,
+    settings,
+    timing,
+    volumes,
+)
+from etcdpy.doctor.rules.quorum import Quorum, State, find_quorum, state_of
 
 if TYPE_CHECKING:
     from etcdpy.doctor.observations import Member, Observations
@@ -15,15 +29,21 @@ __all__ = ["judge"]
 
 RULES: Final = (
     availability.check_endpoints,
+    identity.check_clusters,
     identity.check_histories,
+    identity.check_leaders,
+    identity.check_identities,
     availability.check_quorum,
     data.check_alarms,
     data.check_hashes,
-    availability.check_members,
-    availability.check_learners,
+    members.check_members,
+    network.check_links,
+    volumes.check_volumes,
+    members.check_learners,
     identity.check_force_flag,
     backup.check_backup,
     availability.check_versions,
+    settings.check_flags,
     data.check_sizes,
     data.check_history,
     timing.check_metrics,
@@ -41,6 +61,9 @@ _FAILING_TITLES: Final = {
     "no-leader": "The cluster has no leader",
     "different-clusters": "The endpoints belong to different clusters",
     "different-histories": "The members have the data of different clusters",
+    "split-cluster": "The cluster is split",
+    "different-members": "The members disagree about who belongs to the cluster",
+    "duplicate-member": "A member runs twice",
     "alarm-nospace": "The cluster has an alarm",
     "alarm-corrupt": "The cluster has an alarm",
     "different-data": "The members have different data",
@@ -53,11 +76,13 @@ def judge(seen: Observations) -> Report:
     results = list(dict.fromkeys(result for rule in RULES for result in rule(seen)))
     findings = sorted((one for one in results if isinstance(one, Finding)), key=lambda one: -one.level)
     quorum = find_quorum(seen)
+    level = findings[0].level if findings else Level.HEALTHY
     return Report(
-        level=findings[0].level if findings else Level.HEALTHY,
-        title=_title(findings),
-        summary=_summary(seen, quorum),
-        failures_survived=quorum.spare if quorum.is_confirmed else None,
+        level=level,
+        title=_title(findings, seen),
+        summary=_summary(seen, quorum, is_failing=level is Level.FAILING),
+        failures_survived=quorum.survives,
+        endpoints=_working_endpoints(seen),
         notes=tuple(backup.describe_backup(seen)),
         unarchived_age_s=backup.unarchived_age_s(seen),
         members=tuple(_row(member, quorum) for member in seen.members),
@@ -66,7 +91,17 @@ def judge(seen: Observations) -> Report:
     )
 
 
-def _title(findings: list[Finding]) -> str:
+def _working_endpoints(seen: Observations) -> tuple[str, ...]:
+    working = {one.id for one in seen.members if not one.is_learner and state_of(one, seen) is State.WORKS}
+    own = [one for one in seen.endpoints if one.status and one.status.header.cluster_id == seen.cluster_id]
+    urls = [one.url for one in own if one.member_id in working]
+    found = [one.contact.url for one in seen.members if one.contact and one.id in working]
+    return tuple(urls or found or [one.url for one in seen.endpoints])
+
+
+def _title(findings: list[Finding], seen: Observations) -> str:
+    if not findings and not all(member.status for member in seen.members):
+        return "Nothing was found, but not all members were examined"
     if not findings:
         return "The cluster is healthy"
     if findings[0].level is Level.WARNING:
@@ -74,17 +109,20 @@ def _title(findings: list[Finding]) -> str:
     return _FAILING_TITLES.get(findings[0].code, "The cluster cannot be examined")
 
 
-def _summary(seen: Observations, quorum: Quorum) -> str:
+def _summary(seen: Observations, quorum: Quorum, *, is_failing: bool) -> str:
     if quorum.spare is None:
         return ""
     if quorum.voters == 1:
         sentences = ["It has one voting member."]
     else:
         sentences = [f"{quorum.working} of {quorum.voters} voting members work."]
-    if quorum.is_confirmed and quorum.spare == 0:
-        sentences.append("It stops working if one fails.")
-    elif quorum.is_confirmed:
-        sentences.append(f"It keeps working if {quorum.spare} more fail{'s' if quorum.spare == 1 else ''}.")
+    if quorum.survives:
+        ending = "s" if quorum.survives == 1 else ""
+        sentences.append(f"It keeps working if {quorum.survives} more fail{ending}.")
+    elif quorum.survives == 0:
+        sentences.append(f"It {'can stop' if quorum.spare else 'stops'} working if one fails.")
+    elif quorum.is_confirmed and not is_failing:
+        sentences.append("Whether it survives a failure is not known.")
     sentences += [f"The leader is {one.label}." for one in seen.members if one.id == quorum.leader_id]
     return " ".join(sentences)
 

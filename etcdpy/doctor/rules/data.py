@@ -8,18 +8,24 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.doctor.observations import Hash
 from etcdpy.doctor.report import Finding, Level, Unchecked
+from etcdpy.doctor.rules.identity import refused_members
+from etcdpy.doctor.rules.quorum import State, state_of
 from etcdpy.doctor.rules.timing import DAY_S
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.usage.advice import FULL_SHARE, LONG_TIMEOUT
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
     from etcdpy.doctor.observations import Member, Observations
 
 # The white space in etcd's texts varies.
 _ALARM: Final = re.compile(r"(?:memberID:(\d+)\s+)?alarm:(NOSPACE|CORRUPT)")
-_REPLACE: Final = "Remove the member with the wrong data, and add it again with an empty data directory."
+_REPLACE: Final = (
+    "Save a snapshot of each member, and find out which data is right: the majority may be wrong, and the "
+    "member with the higher revision has the writes. Move the leadership to a correct member. Then, one at a "
+    "time, stop each wrong one, move its data directory away, and start it with --join."
+)
 # Free pages and history matter from these sizes on, or from a tenth of a small quota.
 FREE_BYTES_MIN: Final = 32 << 20
 HISTORY_BYTES_MIN: Final = 64 << 20
@@ -40,16 +46,23 @@ def check_alarms(seen: Observations) -> Iterator[Finding]:
             remedy = "Free space as `etcdpyctl usage` advises, then: etcdpyctl alarm disarm"
         else:
             text = f"{label} has other data than the rest (alarm CORRUPT). The cluster refuses to write."
-            remedy = f"{_REPLACE} Then: etcdpyctl alarm disarm"
+            remedy = f"{_REPLACE} Only when `doctor --hash` finds no difference: etcdpyctl alarm disarm"
         yield Finding(Level.FAILING, f"alarm-{kind.lower()}", text, remedy, (member_id,))
 
 
-def check_hashes(seen: Observations) -> Iterator[Finding]:
-    """With `--hash`, report the members whose hash differs or could not be read."""
+def check_hashes(seen: Observations) -> Iterator[Finding | Unchecked]:
+    """Report the members whose keys differ, and with `--hash` those whose hash could not be read."""
+    if seen.hash_problem:
+        yield Unchecked("whether the members have the same keys", seen.hash_problem)
+    # The others have a finding that explains the difference, and a remedy that keeps their writes.
+    refused = refused_members(seen)
+    members = [
+        one for one in seen.members if one.id not in refused and state_of(one, seen) is not State.STRAY
+    ]
     groups: defaultdict[tuple[int, int], defaultdict[int, list[Member]]]
     groups = defaultdict(lambda: defaultdict(list))
     problems = []
-    for member in seen.members:
+    for member in members:
         if isinstance(member.hash, Hash):
             groups[member.hash.revision, member.hash.compact_revision][member.hash.value].append(member)
         elif member.hash is not None:
@@ -59,16 +72,34 @@ def check_hashes(seen: Observations) -> Iterator[Finding]:
     for text in problems:
         remedy = "Try again as a user with the role root. A large database needs a longer --command-timeout."
         yield Finding(Level.WARNING, "hash-not-compared", text, remedy)
-    for (revision, _), by_value in groups.items():
-        if len(by_value) > 1:
-            sides = sorted(by_value.values(), key=len, reverse=True)
-            names = " against ".join(", ".join(member.label for member in side) for side in sides)
-            has_majority = len(sides[0]) > len(sides[1])
-            suspects = tuple(member.id for side in sides[has_majority:] for member in side)
-            text = f"The keys differ at revision {revision}: {names}."
-            yield Finding(
-                Level.FAILING, "different-data", text, f"Save snapshots first. {_REPLACE}", suspects
-            )
+    differences = [
+        _different_data(f"The keys differ at revision {revision}", by_value)
+        for (revision, _), by_value in groups.items()
+        if len(by_value) > 1
+    ]
+    yield from differences or _compare_revisions(members)
+
+
+def _compare_revisions(members: list[Member]) -> Iterator[Finding]:
+    """Compare the revisions of members that have applied the same entries, and none during their read."""
+    groups: defaultdict[int, defaultdict[int, list[Member]]] = defaultdict(lambda: defaultdict(list))
+    for member in members:
+        contact, status = member.contact, member.status
+        if contact is not None and status is not None and contact.is_confirmed:
+            index, revision = status.raftAppliedIndex, status.header.revision
+            if (contact.applied_before, contact.revision_before) == (index, revision):
+                groups[index][revision].append(member)
+    for by_revision in groups.values():
+        if len(by_revision) > 1:
+            yield _different_data("The revisions differ after the same entries", by_revision)
+
+
+def _different_data(text: str, by_value: Mapping[int, list[Member]]) -> Finding:
+    sides = sorted(by_value.values(), key=len, reverse=True)
+    names = " against ".join(", ".join(member.label for member in side) for side in sides)
+    has_majority = len(sides[0]) > len(sides[1])
+    suspects = tuple(member.id for side in sides[has_majority:] for member in side)
+    return Finding(Level.FAILING, "different-data", f"{text}: {names}.", _REPLACE, suspects)
 
 
 def quota_bytes(member: Member) -> int:
@@ -88,13 +119,28 @@ def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
             yield Unchecked("quota", "it is not reported", member.label)
         elif 0 < FULL_SHARE * quota <= size:
             text = f"{member.label} has filled {size / quota:.0%} of its quota of {human_bytes(quota)}."
-            remedy = "Free space as `etcdpyctl usage` advises, or raise --quota-backend-bytes."
+            remedy = "Free space as `etcdpyctl usage` advises, or raise --quota-backend-bytes everywhere."
             yield Finding(Level.WARNING, "quota", text, remedy, (member.id,))
-        free = size - member.status.dbSizeInUse
-        if 2 * free >= size and free >= _least_bytes(member, FREE_BYTES_MIN):
-            text = f"{human_bytes(free)} of the {human_bytes(size)} of {member.label} are free pages."
-            remedy = f"Defragment one member at a time: etcdpyctl --endpoints=URL {LONG_TIMEOUT} defrag"
-            yield Finding(Level.WARNING, "fragmented", text, remedy, (member.id,))
+    fragmented = [member for member in seen.members if _is_fragmented(member)]
+    urls = tuple(one.contact.url for one in fragmented if one.contact and not one.is_learner)
+    for member in fragmented:
+        assert member.status is not None
+        size, free = member.status.dbSize, member.status.dbSize - member.status.dbSizeInUse
+        text = f"{human_bytes(free)} of the {human_bytes(size)} of {member.label} are free pages."
+        remedy = (
+            "The volume needs room for a copy, and etcd serves nothing meanwhile. Defragment one member at a "
+            f"time: etcdpyctl {LONG_TIMEOUT} defrag"
+        )
+        if member.is_learner:
+            remedy = "Learners refuse `defrag`. Stop it, and run `etcdpyutl defrag` on its data directory."
+        yield Finding(Level.WARNING, "fragmented", text, remedy, (member.id,), endpoints=urls)
+
+
+def _is_fragmented(member: Member) -> bool:
+    if member.status is None:
+        return False
+    free = member.status.dbSize - member.status.dbSizeInUse
+    return 2 * free >= member.status.dbSize and free >= _least_bytes(member, FREE_BYTES_MIN)
 
 
 def _least_bytes(member: Member, usual: int) -> int:
@@ -127,6 +173,7 @@ def check_history(seen: Observations) -> Iterator[Finding]:
                 Level.WARNING,
                 "never-compacted",
                 f"The history has {when}: {revisions:,} revisions for {metrics.keys:,} keys.",
-                "Start the members with --auto-compaction-retention=1h, or as long as clients need history.",
+                "Restart the members one at a time with --auto-compaction-retention=1h, or as long as "
+                "clients need history. Older revisions can then no longer be read or watched.",
             )
             return

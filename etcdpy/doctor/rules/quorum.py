@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.doctor.causes import Cause
+from etcdpy.doctor.rules.links import failures_survived, is_isolated, is_linked
+from etcdpy.doctor.rules.volumes import has_full_volume
 
 if TYPE_CHECKING:
-    from etcdpy.doctor.observations import Member, Observations
+    from etcdpy.doctor.observations import Contact, Member, Observations
 
 # Without metrics, a member counts as down after these. After other causes, something has responded.
 _MAYBE_DOWN: Final = (Cause.UNKNOWN_NAME, Cause.CLOSED_PORT, Cause.NO_ROUTE, Cause.WRONG_URL)
@@ -28,6 +31,10 @@ class State(Enum):
     """It runs, but cannot be examined from here."""
     CUT_OFF = auto()
     """It responds, but takes no part in a quorum."""
+    WAITING = auto()
+    """Its process runs, but serves no clients: it waits to join, or for a quorum."""
+    STRAY = auto()
+    """It runs in another cluster, or under another leader."""
     DOWN = auto()
     UNSTARTED = auto()
 
@@ -38,7 +45,8 @@ class Quorum:
 
     Attributes:
         is_confirmed: whether a majority has confirmed a read; None if no member was able to try.
-        spare: how many more may fail, negative if that many are missing; None without the list of members.
+        spare: how many more work than a majority, negative if some are missing; None without their list.
+        survives: how many more may fail, whichever they are; None if that is unknown or nothing is written.
     """
 
     is_confirmed: bool | None
@@ -46,6 +54,7 @@ class Quorum:
     working: int
     spare: int | None
     leader_id: int
+    survives: int | None
 
 
 def find_quorum(seen: Observations) -> Quorum:
@@ -56,10 +65,65 @@ def find_quorum(seen: Observations) -> Quorum:
     majority = len(voters) // 2 + 1
     if is_confirmed:  # also if some of them are hidden from here
         working = max(working, majority)
-    statuses = [one.status for one in seen.members if one.status is not None and one.status.leader]
+    own = [one for one in seen.members if state_of(one, seen) is not State.STRAY]
+    statuses = [one.status for one in own if one.status is not None and one.status.leader]
     leader_id = max(statuses, key=lambda one: one.raftTerm).leader if statuses and is_confirmed else 0
     spare = None if seen.member_list_problem or not voters else working - majority
-    return Quorum(is_confirmed, len(voters), working, spare, leader_id)
+    survives = None
+    if (
+        is_confirmed
+        and spare is not None
+        and len(find_sides(seen)) < 2
+        and not any(map(_refuses_writes, own))
+    ):
+        able = [one for one in voters if _can_stand_in(one, leader_id, seen)]
+        survives = failures_survived(able, leader_id, majority)
+    return Quorum(is_confirmed, len(voters), working, spare, leader_id, survives)
+
+
+def _refuses_writes(member: Member) -> bool:
+    status = member.status
+    return status is not None and (
+        any("alarm:" in error for error in status.errors) or 0 < status.dbSizeQuota <= status.dbSize
+    )
+
+
+def _can_stand_in(member: Member, leader_id: int, seen: Observations) -> bool:
+    """Return whether a voter can be part of a quorum, as far as its connections allow."""
+    state = state_of(member, seen)
+    if has_full_volume(member) or state not in (State.WORKS, State.LAGS, State.UNREACHABLE, State.CUT_OFF):
+        return False
+    if state is State.CUT_OFF or (member.contact is not None and member.contact.read_s == math.inf):
+        # Unless a missing connection to the leader explains it, it would fail under the next one too.
+        return any(one.id == leader_id and is_linked(member, one) is False for one in seen.members)
+    return True
+
+
+def find_sides(seen: Observations) -> list[list[Contact]]:
+    """Group the contacts that have confirmed a read by leader and term. The side of `members` is first."""
+    sides: defaultdict[tuple[int, int], list[Contact]] = defaultdict(list)
+    for one in own_contacts(seen):
+        if one.is_confirmed and one.is_steady and one.has_leader:
+            sides[one.view.leader_id, one.view.term].append(one)
+    ids = {member.id for member in seen.members}
+    return sorted(sides.values(), key=lambda side: ({one.ID for one in side[0].listed} != ids, -len(side)))
+
+
+def own_contacts(seen: Observations) -> list[Contact]:
+    """Return the contacts, given or found, that have sent a status with the id of the examined cluster."""
+    contacts = (*(member.contact for member in seen.members if member.contact), *seen.endpoints)
+    own = [one for one in contacts if one.status and seen.cluster_id in (0, one.status.header.cluster_id)]
+    return list({(one.url, one.member_id): one for one in own}.values())
+
+
+def other_cluster_of(member: Member, seen: Observations) -> int:
+    """Return the cluster that runs at the URLs of a member that is not connected to this one, or 0."""
+    if _is_dialled(member, seen):
+        return 0
+    at_peer_url = member.peer_answer.cluster_id if member.peer_answer else 0
+    if at_peer_url not in (0, seen.cluster_id):
+        return at_peer_url
+    return member.contact.other_cluster_id if member.contact else 0
 
 
 def _is_confirmed(seen: Observations) -> bool | None:
@@ -75,13 +139,15 @@ def _is_confirmed(seen: Observations) -> bool | None:
 def state_of(member: Member, seen: Observations) -> State:
     """Return the state of a member. Without a quorum, each one that responds counts as working."""
     contact = member.contact
+    if other_cluster_of(member, seen) or any(contact in side for side in find_sides(seen)[1:]):
+        return State.STRAY
     if contact is None:
-        return State.UNSTARTED
+        return State.WAITING if member.peer_answer else State.UNSTARTED
     if contact.failure is not None:
-        return State.DOWN if _is_down(member, contact.failure.cause, seen) else State.UNREACHABLE
+        return _state_without_connection(member, contact.failure.cause, seen)
     if not _is_confirmed(seen):
         return State.WORKS
-    if contact.has_leader is False and contact.read_s in (None, math.inf):
+    if not contact.is_confirmed and (contact.has_leader is False or is_isolated(member, seen)):
         return State.CUT_OFF
     if contact.status is None:
         return State.UNREACHABLE
@@ -93,14 +159,21 @@ def state_of(member: Member, seen: Observations) -> State:
     return State.LAGS if was_behind and contact.read_s > LAG_S else State.WORKS
 
 
-def _is_down(member: Member, cause: Cause, seen: Observations) -> bool:
-    """Return whether a member that cannot be reached from here is also gone for the other members."""
+def _state_without_connection(member: Member, cause: Cause, seen: Observations) -> State:
+    """Tell from its peer port and from the other members what a member does that cannot be reached."""
+    absent = State.WAITING if member.peer_answer else State.DOWN
     if cause is Cause.NO_RESPONSE:  # the connections of a frozen member stay open for some time
-        return True
-    if witnesses := [one.metrics for one in seen.members if one.metrics is not None]:
-        return not any(member.id in metrics.connected_peers for metrics in witnesses)
+        return absent
+    if _is_dialled(member, seen):
+        is_waiting = cause is Cause.CLOSED_PORT and _is_confirmed(seen) is False
+        return State.WAITING if is_waiting else State.UNREACHABLE
     is_leader = any(one.status is not None and one.status.leader == member.id for one in seen.members)
-    return cause in _MAYBE_DOWN and not (is_leader and _is_confirmed(seen))
+    may_run = cause not in _MAYBE_DOWN or (is_leader and _is_confirmed(seen))
+    return State.UNREACHABLE if may_run and not any(one.metrics for one in seen.members) else absent
+
+
+def _is_dialled(member: Member, seen: Observations) -> bool:
+    return any(one.metrics and member.id in one.metrics.connected_peers for one in seen.members)
 
 
 def entries_behind(member: Member, seen: Observations) -> int:

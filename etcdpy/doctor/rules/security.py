@@ -64,7 +64,8 @@ def check_client_ports(seen: Observations) -> Iterator[Finding | Unchecked]:
                 "open-client-port",
                 f"Everybody who reaches {member.label} at {open_urls[0]} can read and change all keys.",
                 "Add the user root and run `etcdpyctl auth enable`, or use https with --client-cert-auth. If "
-                "all clients are local, listen on 127.0.0.1.",
+                "all clients are local, listen on 127.0.0.1. Give the clients their logins or certificates "
+                "first, or they are locked out.",
                 (member.id,),
             )
         elif open_urls or (urls and is_guarded is None):
@@ -85,7 +86,8 @@ def check_peer_ports(seen: Observations) -> Iterator[Finding]:
                 Level.WARNING,
                 "open-peer-port",
                 f"Everybody who reaches {member.label} at {open_urls[0]} can act as a member.",
-                "Use https peer URLs with --peer-client-cert-auth and --peer-trusted-ca-file.",
+                "Use https peer URLs with --peer-client-cert-auth and --peer-trusted-ca-file. Change one "
+                "member at a time, and its URL with `member update`.",
                 (member.id,),
             )
 

@@ -36,7 +36,7 @@ def check_metrics(seen: Observations) -> Iterator[Unchecked]:
     """Name the members that respond without metrics."""
     for member in seen.members:
         if member.contact is not None and member.contact.metrics_problem:
-            checks = "disk, round trips, elections, history and clock"
+            checks = "disk, round trips, volume, flags, elections, history and clock"
             yield Unchecked(checks, f"there are no metrics: {member.contact.metrics_problem}", member.label)
 
 
@@ -49,7 +49,7 @@ def check_disks(seen: Observations) -> Iterator[Finding]:
             metrics.commits, COMMIT_LIMITS_S, "commits of the database"
         )
         if text:
-            remedy = "Move the data directory to a local SSD that no other program keeps busy."
+            remedy = "Stop one member at a time, and move its whole data directory to an idle local SSD."
             yield Finding(Level.WARNING, "slow-disk", f"On {member.label}, {text}.", remedy, (member.id,))
 
 

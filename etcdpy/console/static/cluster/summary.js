@@ -21,14 +21,20 @@ export function summary(report, cluster, disarm) {
   ];
 }
 
-function notice({level, code, members, text, remedy}, cluster, disarm) {
+function notice({level, code, members, text, remedy, command, page}, cluster, disarm) {
   const alarm = cluster.alarms.find(
     ({type, memberId}) => code === `alarm-${type.toLowerCase()}` && members.includes(BigInt(memberId).toString(16)),
   );
   return element(
     "div",
     {class: `notice ${level}`, role: level === "failing" && "alert"},
-    element("div", {}, element("p", {}, element("strong", {}, `${code}: `), text), element("p", {}, remedy)),
+    element(
+      "div",
+      {},
+      element("p", {}, element("strong", {}, `${code}: `), text),
+      element("p", {}, command ? remedy.slice(0, remedy.indexOf(": etcdpyctl ") + 1) : remedy, command && [" ", element("code", {}, command)]),
+      element("p", {}, `See ${page} in etcdpy's repository.`),
+    ),
     alarm &&
       button("Disarm", () => disarm(alarm), {
         class: "edit-only",

@@ -1,0 +1,77 @@
+"""Derives which members are connected, and how many failures these connections survive.
+
+Two members exchange raft messages if either can dial the other. Snapshots and lease renewals need a dial by
+their sender.
+"""
+
+from __future__ import annotations
+
+from itertools import combinations
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.doctor.observations import Member, Observations
+
+PEER_NETWORK: Final = "the network, the firewall and the certificates between the peer ports"
+# That of nine members. It bounds the number of combinations that are tried.
+FAILURES_MAX: Final = 4
+
+
+def dials(one: Member, other: Member) -> bool | None:
+    """Return whether the first member reaches the peer port of the second; None without its metrics."""
+    return None if one.metrics is None else other.id in one.metrics.connected_peers
+
+
+def _follows(one: Member, other: Member) -> bool:
+    return one.contact is not None and one.contact.is_confirmed and one.contact.view.leader_id == other.id
+
+
+def is_linked(one: Member, other: Member) -> bool | None:
+    """Return whether two members exchange raft messages; None if neither says so and one is silent."""
+    both = (dials(one, other), dials(other, one))
+    if any(both) or _follows(one, other) or _follows(other, one):
+        return True
+    return None if None in both else False
+
+
+def is_isolated(member: Member, seen: Observations) -> bool:
+    """Return whether other members report their connections, and none of them has one with this member."""
+    others = [one for one in seen.members if one is not member]
+    return any(one.metrics for one in others) and not any(is_linked(member, one) for one in others)
+
+
+def failures_survived(voters: Sequence[Member], leader_id: int, majority: int) -> int | None:
+    """Return how many of the voters may fail, whichever they are; None if unknown links decide about one."""
+    links = {(one.id, other.id): is_linked(one, other) for one, other in combinations(voters, 2)}
+
+    def survived(*, if_unknown: bool) -> int:
+        neighbours: dict[int, set[int]] = {one.id: set() for one in voters}
+        for (one, other), is_up in links.items():
+            if is_up or (is_up is None and if_unknown):
+                neighbours[one].add(other)
+                neighbours[other].add(one)
+        for count in range(1, FAILURES_MAX + 1):
+            rests = [neighbours.keys() - set(failed) for failed in combinations(neighbours, count)]
+            if not rests or not all(_can_write(rest, neighbours, leader_id, majority) for rest in rests):
+                return count - 1
+        return FAILURES_MAX
+
+    return survived(if_unknown=False) or (None if survived(if_unknown=True) else 0)
+
+
+def _can_write(running: set[int], neighbours: dict[int, set[int]], leader_id: int, majority: int) -> bool:
+    """Return whether the running voters certainly keep or elect a leader."""
+
+    def has_majority(member_id: int, among: set[int]) -> bool:
+        return 1 + len(neighbours[member_id] & among) >= majority
+
+    if leader_id in running:  # its neighbours have its whole log, so each of them can be elected
+        candidates = {leader_id} | (neighbours[leader_id] & running)
+        if any(has_majority(one, running) for one in candidates):
+            return True
+    # Any voter may have the longest log, and then votes for no other. One that cannot win is of no help.
+    while losers := {one for one in running if not has_majority(one, running)}:
+        running = running - losers
+    return bool(running)

@@ -1,0 +1,161 @@
+"""The requests to one member, and the comparison of several members' keys."""
+
+from __future__ import annotations
+
+import math
+import time
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import Cancelled, DeadlineExceeded, EtcdError, Unavailable
+from etcdpy.doctor import threads
+from etcdpy.doctor.observations import Hash
+from etcdpy.doctor.sources import AUTH_ERRORS
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.sizes import human_bytes
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.doctor.observations import Contact
+    from etcdpy.doctor.sources import Source
+
+NO_RESPONSE: Final = "no response in time"
+# Databases up to this size are compared without `--hash`. A member reads that within about a second.
+SMALL_DATABASE_BYTES: Final = 32_000_000
+USE_HASH: Final = "`etcdpyctl doctor --hash` compares them"
+
+
+@dataclass(slots=True, eq=False)
+class Visit:
+    """A source, what it has responded so far, and the token that it receives."""
+
+    source: Source | None
+    contact: Contact
+    token: str = ""
+    is_examined: bool = False
+
+    def ask_status(self) -> None:
+        """Replace the status. If the call fails, an earlier one stays, unless the token is the cause."""
+        assert self.source is not None
+        try:
+            status = self.source.call(rpcs.STATUS, pb.StatusRequest(), self.token)
+        except EtcdError as error:
+            if self.contact.status is None or error.text in AUTH_ERRORS:
+                self.contact = replace(self.contact, status=None, refusal=error_text(error))
+        else:
+            self.contact = replace(self.contact, status=status, refusal="")
+
+    def list_members(self) -> str:
+        """Fetch the member's own list, which needs no quorum. Return why there is none."""
+        assert self.source is not None
+        try:
+            self._keep_list(self.source.call(rpcs.MEMBER_LIST, pb.MemberListRequest(), self.token).members)
+        except EtcdError as error:
+            return error_text(error)
+        return "" if self.contact.listed else "the endpoint is a proxy, or its member was removed"
+
+    def _keep_list(self, members: Sequence[pb.Member]) -> None:
+        is_own = any(self.contact.member_id == member.ID for member in members)
+        self.contact = replace(self.contact, listed=tuple(members) if is_own else ())
+
+    def _confirm_read(self) -> None:
+        """Let the quorum confirm a read. Unlike a key, the list of members can be read during any alarm."""
+        assert self.source is not None
+        started = time.monotonic()
+        try:
+            response = self.source.call(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True), self.token)
+        except EtcdError as error:
+            read_s = math.inf if isinstance(error, DeadlineExceeded | Unavailable | Cancelled) else None
+        else:
+            read_s = time.monotonic() - started
+            self._keep_list(response.members)
+        self.contact = replace(self.contact, read_s=read_s)
+
+    def examine(self) -> None:
+        """Add a read, the status after it, and the details."""
+        self.is_examined = True
+        if self.source is None:
+            return
+        if (status := self.contact.status) is not None:
+            self.contact = replace(
+                self.contact, applied_before=status.raftAppliedIndex, revision_before=status.header.revision
+            )
+            if not status.isLearner:  # learners refuse such reads
+                self._confirm_read()
+            self.ask_status()
+        self.contact = self.source.with_details(self.contact)
+
+    def examine_again(self) -> None:
+        """Repeat the examination of a member that has confirmed a read, and note whether its view stays."""
+        if self.contact.is_confirmed:
+            view = self.contact.view
+            self.examine()
+            self.contact = replace(self.contact, is_steady=self.contact.view == view)
+
+    def measure_clock(self) -> None:
+        """Narrow the offset of the member's clock."""
+        if self.source is not None:
+            self.contact = self.source.with_exact_clock(self.contact)
+
+
+def hash_all(visits: list[Visit]) -> dict[Visit, Hash | str]:
+    """Hash the keys of the voters at a revision that all have. A compaction needs a second attempt."""
+    missing = dict.fromkeys((one for one in visits if not one.contact.status), "it has sent no status")
+    voters = _voters(visits)
+    hashes = _hash_at_common_revision(voters)
+    if len(_revisions(hashes)) > 1:
+        # Copies, because the statuses of the examination belong to its reads.
+        copies = [replace(visit) for visit in voters]
+        threads.map_at_once(Visit.ask_status, copies)
+        hashes = _hash_at_common_revision(copies)
+    return {**missing, **dict(zip(voters, hashes, strict=True))}
+
+
+def hash_if_cheap(visits: list[Visit], *, is_allowed: bool) -> tuple[dict[Visit, Hash | str], str]:
+    """Return the hashes of small databases, and why not all were compared."""
+    voters = _voters(visits)
+    statuses = [one.contact.status for one in voters if one.contact.status]
+    if len(statuses) < 2:
+        return {}, ""
+    if not is_allowed:
+        return {}, f"only {USE_HASH}"
+    if max(status.dbSizeInUse for status in statuses) > SMALL_DATABASE_BYTES:
+        return {}, f"above {human_bytes(SMALL_DATABASE_BYTES)} only {USE_HASH}"
+    if len({status.version for status in statuses}) > 1:  # releases of etcd hash tombstones differently
+        return {}, f"between different versions only {USE_HASH}"
+    hashes = hash_all(voters)
+    problems = [f"a hash was refused: {one}" for one in hashes.values() if isinstance(one, str)]
+    if problems or len(_revisions(list(hashes.values()))) > 1:
+        return {}, next(iter(problems), "the members were at different revisions")
+    return hashes, ""
+
+
+def _voters(visits: list[Visit]) -> list[Visit]:
+    return [one for one in visits if one.contact.status and not one.contact.status.isLearner]
+
+
+def _revisions(hashes: list[Hash | str]) -> set[tuple[int, int]]:
+    return {(one.revision, one.compact_revision) for one in hashes if isinstance(one, Hash)}
+
+
+def _hash_at_common_revision(voters: list[Visit]) -> list[Hash | str]:
+    revisions = {visit.contact.status.header.revision for visit in voters if visit.contact.status}
+    revision = min(revisions, default=0)
+
+    def fetch(visit: Visit, wanted: int = revision) -> Hash | str:
+        assert visit.source is not None
+        try:
+            response = visit.source.call(rpcs.HASH_KV, pb.HashKVRequest(revision=wanted), visit.token)
+        except EtcdError as error:
+            # etcd 3.5 hashes the revision of its last compaction only as the current one.
+            return fetch(visit, 0) if wanted and "compacted" in error.text else error_text(error)
+        return Hash(wanted or response.header.revision, response.compact_revision, response.hash)
+
+    return threads.map_at_once(fetch, voters)
+
+
+def error_text(error: EtcdError) -> str:
+    """Return the reason for a failed call."""
+    return NO_RESPONSE if isinstance(error, DeadlineExceeded) else error.text
