@@ -51,11 +51,13 @@ metadata:
   namespace: etcd
 spec:
   serviceName: etcd
+  # Keep this equal to the number of members: applying a lower number stops pods that still vote.
   replicas: 3
   # A new cluster is ready only when two members run.
   podManagementPolicy: Parallel
   # A restarted pod has a new address. Where DNS responses are cached for 30 seconds, the other members cannot reach it
-  # before, and there would be no quorum if the next one stopped.
+  # before, and there would be no quorum if the next one stopped. Kubernetes before 1.34 ignores this with `Parallel`,
+  # and no version waits for a pod that is down: docs/operate/upgrade.md has a rollout that is safe in both cases.
   minReadySeconds: 30
   selector:
     matchLabels:
@@ -94,7 +96,7 @@ spec:
         - sh
         - -euc
         - |
-          case $ETCD_NAME in etcd-[012]) ;; *) unset ETCD_JOIN ETCD_JOIN_PASSWORD; esac
+          case $ETCD_NAME in etcd-[012]) ;; *) unset ETCD_JOIN ETCD_JOIN_OPTIONAL_URLS ETCD_JOIN_PASSWORD; esac
           if rm "$ETCD_DATA_DIR/force-new-cluster" 2>/dev/null; then
             touch "$ETCD_DATA_DIR/force-new-cluster.once" || true
             sync "$ETCD_DATA_DIR"
@@ -115,6 +117,11 @@ spec:
         - secretRef:
             name: etcd-backup
             optional: true
+        # ETCD_INITIAL_CLUSTER_STATE=existing in a cluster with more than three pods (docs/operate/grow.md). The first
+        # three then never bootstrap an empty cluster, even if they lose their data while the others are down.
+        - configMapRef:
+            name: etcd-existing
+            optional: true
         env:
         - name: ETCD_NAME
           valueFrom:
@@ -130,6 +137,9 @@ spec:
           value: "https://etcd-0.etcd.etcd.svc:2379,\
             https://etcd-1.etcd.etcd.svc:2379,\
             https://etcd-2.etcd.etcd.svc:2379"
+        # Leads to any pod that is ready, also to a survivor beyond the first three.
+        - name: ETCD_JOIN_OPTIONAL_URLS
+          value: https://etcd-client.etcd.svc:2379
         # With authentication, a member needs the password of root to replace itself. It has it only if you create
         # this Secret.
         - name: ETCD_JOIN_PASSWORD

@@ -1,141 +1,33 @@
-"""Pods of the StatefulSet as processes: they form a cluster, which grows, shrinks and replaces lost data.
-
-Each pod has its own loopback address and sees the names of the services in its /etc/hosts. Only the addresses
-on which it listens and the directories of data and certificates are not those of the manifest.
-"""
+"""Pods of the StatefulSet as processes: they form a cluster, which grows, shrinks and replaces lost data."""
 
 from __future__ import annotations
 
-import shutil
-import subprocess
-import sys
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
+import re
+from typing import TYPE_CHECKING
 
 import pytest
 
 from etcdpy.backup.encryption import generate_identity
 from etcdpy.client import Client, Tls
 from tests.backup import drill
-from tests.deploy.manifests import DEPLOY, environment, objects, probe_port, stateful_set
-from tests.support.groups import needs
-from tests.support.pki import Authority
-from tests.support.programs import clean_environment
-from tests.support.scrape import Page, fetch
+from tests.deploy.manifests import DEPLOY, objects
+from tests.deploy.pods import CONTAINER, NEEDS_MOUNTS, Pod, prepared_pods, write_hosts
+from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
-# Runs a program with another /etc/hosts.
-WITH_HOSTS = ("unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"')
-
-
-def can_mount() -> bool:
-    if shutil.which("unshare") is None:
-        return False
-    done = subprocess.run([*WITH_HOSTS, "/etc/hosts", "true"], capture_output=True, check=False)
-    return done.returncode == 0
-
-
-pytestmark = [pytest.mark.cluster, needs(lambda: "" if can_mount() else "needs root and unshare")]
-PODS = 4
-ETCDPYUTL = Path(sys.executable).parent / "etcdpyutl"
-CONTAINER = stateful_set()["template"]["spec"]["containers"][0]
-SECONDS_MAX = 30.0
-
-
-class Pod:
-    """A pod with its data. It can be started again after its process has ended."""
-
-    def __init__(self, name: str, address: str, directory: Path) -> None:
-        self.name = name
-        self.address = address
-        self.data = directory / name
-        self._log = directory / f"{name}.log"
-        self._prefix = (*WITH_HOSTS, str(directory / "hosts"))
-        self._replacements = {
-            "0.0.0.0": address,
-            "/var/lib/etcd": str(self.data),
-            "/etc/etcd": f"{directory}/pki",
-        }
-        self._environment = clean_environment(PATH=f"{directory / 'bin'}:/usr/sbin:/usr/bin:/sbin:/bin")
-        for variable, value in environment(CONTAINER, name).items():
-            self._environment[variable] = self._with_own_paths(value)
-        self.peer_url = self._environment["ETCD_INITIAL_ADVERTISE_PEER_URLS"]
-        self._process: subprocess.Popen[bytes] | None = None
-
-    def start(self, **variables: str) -> None:
-        with self._log.open("ab") as log:
-            self._process = subprocess.Popen(
-                [*self._prefix, *CONTAINER["command"]],
-                env=self._environment | variables,
-                stdout=log,
-                stderr=log,
-            )
-
-    def stop(self) -> None:
-        if self._process is not None:
-            self._process.kill()
-            self._process.wait(SECONDS_MAX)
-
-    def run_job(self, container: Any, **variables: str) -> subprocess.CompletedProcess[str]:
-        """Run another container with the volumes of this pod."""
-        self.data.mkdir(exist_ok=True)
-        command = [self._with_own_paths(part) for part in container["command"] + container["args"]]
-        job_environment = clean_environment(
-            PATH=f"{ETCDPYUTL.parent}:{self._environment['PATH']}", **variables
-        )
-        return subprocess.run(command, env=job_environment, capture_output=True, text=True, check=False)
-
-    def _with_own_paths(self, text: str) -> str:
-        for old, new in self._replacements.items():
-            text = text.replace(old, new)
-        return text
-
-    def lose_data(self) -> None:
-        self.stop()
-        shutil.rmtree(self.data)
-
-    def wait(self) -> str:
-        """Wait until the process ends by itself, and return its last log lines."""
-        assert self._process is not None
-        self._process.wait(SECONDS_MAX)
-        return "".join(self._log.read_text().splitlines(keepends=True)[-10:])
-
-    def probe(self, name: str) -> Page:
-        get = CONTAINER[name]["httpGet"]
-        return fetch(f"{self.address}:{probe_port(CONTAINER, name)}", get["path"])
-
-    def wait_ready(self) -> None:
-        try:
-            eventually(lambda: self.probe("readinessProbe").status == 200)
-        except AssertionError as error:
-            raise AssertionError(self._log.read_text()[-5000:]) from error
+pytestmark = [pytest.mark.cluster, NEEDS_MOUNTS]
+# Like the address of a service without a ready pod, it refuses connections and belongs to no member.
+NO_POD = "127.0.83.100"
 
 
 @pytest.fixture
 def pods(tmp_path: Path) -> Iterator[list[Pod]]:
-    made = [Pod(f"etcd-{number}", f"127.0.83.{number + 1}", tmp_path) for number in range(PODS)]
-    names = [f"{pod.address} {pod.name}.etcd.etcd.svc" for pod in made]
-    names.append(f"{made[2].address} etcd-client.etcd.svc")
-    (tmp_path / "hosts").write_text("\n".join(names) + "\n")
-    write_certificates(tmp_path / "pki")
-    subprocess.run([ETCDPYUTL, "link", tmp_path / "bin"], check=True)
-    yield made
-    for pod in made:
-        pod.stop()
-
-
-def write_certificates(directory: Path) -> None:
-    """Write the keys of the Secret that cert-manager creates for the members."""
-    certificate = objects(DEPLOY / "kubernetes/certificates.yaml")["Certificate", "etcd-member"]["spec"]
-    assert {"server auth", "client auth"} <= set(certificate["usages"])
-    authority = Authority(directory)
-    identity = authority.member(certificate["commonName"], certificate["dnsNames"])
-    identity.cert.rename(directory / "tls.crt")
-    identity.key.rename(directory / "tls.key")
-    authority.ca.rename(directory / "ca.crt")
+    with prepared_pods(tmp_path) as made:
+        yield made
 
 
 def announce(client: Client, pod: Pod) -> None:
@@ -156,10 +48,12 @@ def member_id(client: Client, pod: Pod) -> int:
 @pytest.fixture
 def client(pods: list[Pod], tmp_path: Path) -> Iterator[Client]:
     """Start three pods, and yield a client of the third one, which has written a key."""
+    write_hosts(tmp_path, pods, NO_POD)
     for pod in pods[:3]:
         pod.start(ETCDCTL_COMMAND_TIMEOUT="1s")  # there is no cluster yet that could answer
     for pod in pods[:3]:
         pod.wait_ready()
+    write_hosts(tmp_path, pods, pods[2].address)
     pki = tmp_path / "pki"
     tls = Tls(
         ca=pki / "ca.crt", cert=pki / "tls.crt", key=pki / "tls.key", server_name="etcd-client.etcd.svc"
@@ -226,6 +120,43 @@ def test_cluster_is_recovered_from_one_pod(pods: list[Pod], client: Client) -> N
     assert 'force_new_cluster="false"' in fetch(f"{survivor.address}:2381", "/metrics").text
     assert "is still set" not in (survivor.data.parent / f"{survivor.name}.log").read_text()
     assert len(client.member_list()) == 3
+    assert client.get("greeting").value == b"hello"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_down", [False, True])
+def test_cluster_is_recovered_from_a_fourth_pod(
+    pods: list[Pod], client: Client, tmp_path: Path, is_down: bool
+) -> None:
+    """A survivor that runs is noticed by its calls. One that is down needs the ConfigMap of the manual."""
+    *lost, survivor = pods
+    announce(client, survivor)
+    survivor.start()
+    promote(client, survivor)
+    for pod in lost:
+        pod.lose_data()
+    write_hosts(tmp_path, pods, NO_POD)
+    variables = {}
+    if is_down:
+        survivor.stop()
+        page = (DEPLOY.parent / "docs/operate/grow.md").read_text()
+        name, variable, value = re.search(r"create configmap (\S+) --from-literal=(\w+)=(\w+)", page).groups()
+        assert {"configMapRef": {"name": name, "optional": True}} in CONTAINER["envFrom"]
+        variables = {variable: value}
+    offsets = {pod: len(pod.log()) for pod in lost}
+    for pod in lost:
+        pod.start(ETCDCTL_COMMAND_TIMEOUT="1s", **variables)
+    reason = "no member answers at the URLs" if is_down else "has called this member"
+    eventually(lambda: all(reason in pod.log()[offset:] for pod, offset in offsets.items()))
+
+    (survivor.data / "data/force-new-cluster").touch()
+    survivor.stop()
+    survivor.start(**variables)
+    survivor.wait_ready()
+    assert not any((pod.data / "data/member").exists() for pod in lost)
+    write_hosts(tmp_path, pods, survivor.address)
+    eventually(lambda: all(pod.probe("readinessProbe").status == 200 for pod in lost), 90)
+    assert len(client.member_list()) == 4
     assert client.get("greeting").value == b"hello"
 
 
