@@ -2,35 +2,41 @@
 #
 #   docker compose exec m1 etcdctl --endpoints=m1:2379,m2:2379,m3:2379 endpoint status
 #
-# The same `up --wait` replaces a member that has lost its volume (docs/operate/replace.md).
+# The cluster has no authentication until you enable it (docs/operate/users.md). With the line
+# ETCDPY_PUBLISH_IP=127.0.0.1 in the file `.env`, only this machine reaches the ports. Otherwise they are on all
+# addresses, and Compose warns by naming the second variable in `ports`, which is not meant to be set.
+#
+# `up --wait --no-recreate` replaces a member that has lost its volume (docs/operate/replace.md).
+# deploy/compose/update.sh applies changed settings or a new image to one member at a time.
 # deploy/compose/backup.yml adds a continuous backup (docs/operate/drills.md).
-# With ETCDPY_PUBLISH_IP=127.0.0.1, only this machine reaches the ports.
 #
 # Without Docker the same cluster is `python -m etcdpy.testing.cluster`.
 
 x-member: &member
-  build: .
   image: etcdpy
+  pull_policy: never
   restart: unless-stopped
   environment: &environment
     ETCD_INITIAL_CLUSTER: m1=http://m1:2380,m2=http://m2:2380,m3=http://m3:2380
     ETCD_INITIAL_CLUSTER_STATE: ${ETCD_INITIAL_CLUSTER_STATE:-new}
     ETCD_INITIAL_CLUSTER_TOKEN: etcdpy-compose
     ETCD_JOIN: http://m1:2379,http://m2:2379,http://m3:2379
-    # With authentication, a member needs the password of root to replace itself. Set the variable, or use `.env`.
+    # With authentication, a member needs the password of root to replace itself. Put it into `.env`.
     ETCD_JOIN_PASSWORD:
     ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
 
 services:
   m1:
     <<: *member
+    # Only one service builds the image. Several builds of one name fail in some versions of Compose.
+    build: .
     hostname: m1
     environment:
       <<: *environment
       ETCD_NAME: m1
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://m1:2380
       ETCD_ADVERTISE_CLIENT_URLS: http://m1:2379
-    ports: ["${ETCDPY_PUBLISH_IP:-}:2379:2379"]
+    ports: ["${ETCDPY_PUBLISH_IP:-${PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET}}:2379:2379"]
     volumes: ["m1:/var/lib/etcd"]
   m2:
     <<: *member
@@ -40,7 +46,7 @@ services:
       ETCD_NAME: m2
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://m2:2380
       ETCD_ADVERTISE_CLIENT_URLS: http://m2:2379
-    ports: ["${ETCDPY_PUBLISH_IP:-}:22379:2379"]
+    ports: ["${ETCDPY_PUBLISH_IP:-${PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET}}:22379:2379"]
     volumes: ["m2:/var/lib/etcd"]
   m3:
     <<: *member
@@ -50,7 +56,7 @@ services:
       ETCD_NAME: m3
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://m3:2380
       ETCD_ADVERTISE_CLIENT_URLS: http://m3:2379
-    ports: ["${ETCDPY_PUBLISH_IP:-}:32379:2379"]
+    ports: ["${ETCDPY_PUBLISH_IP:-${PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET}}:32379:2379"]
     volumes: ["m3:/var/lib/etcd"]
 
 volumes:

@@ -1,5 +1,8 @@
 """A Docker engine for the tests, with base images made here, so that no image registry is needed.
 
+The engine has a network namespace of its own, so it can publish ports on all addresses as it does by default.
+slirp4netns lets builds reach the package indexes from there, and forwards nothing inward.
+
 `python -m tests.docker.engine` prepares the files of the base images in advance.
 """
 
@@ -46,13 +49,12 @@ for setting; do cp "$setting" "root$setting"; done
 tar -C root -cf root.tar .
 sync root.tar
 """
-PROGRAMS = ("debootstrap", "docker", "dockerd", "iptables")
-FORWARDING = Path("/proc/sys/net/ipv4/ip_forward")
+PROGRAMS = ("debootstrap", "docker", "dockerd", "iptables", "slirp4netns", "ss")
 STOP_SECONDS = 60
 # Docker would use another containerd whose socket it finds, and would leave its mounts behind.
-WITH_OWN_MOUNTS = (
-    *("unshare", "--mount", "sh", "-c"),
-    'mkdir -p /run/containerd && mount -t tmpfs tmpfs /run/containerd && exec "$0" "$@"',
+WITH_OWN_NAMESPACES = (
+    *("unshare", "--mount", "--net", "sh", "-c"),
+    'mkdir -p /run/containerd && mount -t tmpfs tmpfs /run/containerd && ip link set lo up && exec "$0" "$@"',
 )
 
 
@@ -65,28 +67,36 @@ def missing_requirement() -> str:
 
 
 @contextlib.contextmanager
-def running_engine() -> Iterator[None]:
-    """Run an engine that `docker` uses while the context is open. It publishes ports on 127.0.0.1 only."""
+def running_engine() -> Iterator[tuple[str, ...]]:
+    """Run the engine that `docker` uses meanwhile. Yield a prefix for commands in its network namespace."""
     with (
         tempfile.TemporaryDirectory(prefix="etcdpy-docker-") as name,
         pytest.MonkeyPatch.context() as environment,
+        contextlib.ExitStack() as processes,
     ):
         directory = Path(name)
         socket = f"unix://{directory}/socket"
         environment.setenv("DOCKER_HOST", socket)
-        command = [*WITH_OWN_MOUNTS, "dockerd", f"--host={socket}", "--ip=127.0.0.1"]
+        command = [*WITH_OWN_NAMESPACES, "dockerd", f"--host={socket}"]
         command += [f"--{name}={directory}/{name}" for name in ("data-root", "exec-root", "pidfile")]
-        # If Docker had to enable it, it would also drop what other network namespaces send to each other.
-        FORWARDING.write_text("1")
-        with (directory / "log").open("w") as log:
-            engine = subprocess.Popen(command, stdout=log, stderr=log)
-        try:
-            eventually(lambda: bool(docker("version")))
-            make_base_images()
-            yield
-        finally:
-            engine.terminate()
-            engine.wait(STOP_SECONDS)
+        pid = processes.enter_context(_running(command, directory / "log"))
+        eventually(lambda: bool(docker("version")))
+        uplink = ["slirp4netns", "--configure", "--disable-host-loopback", str(pid), "tap0"]
+        processes.enter_context(_running(uplink, directory / "uplink.log"))
+        eventually(lambda: "tap0" in Path(f"/proc/{pid}/net/route").read_text())
+        make_base_images()
+        yield ("nsenter", f"--net=/proc/{pid}/ns/net")
+
+
+@contextlib.contextmanager
+def _running(command: list[str], log_path: Path) -> Iterator[int]:
+    with log_path.open("w") as log:
+        process = subprocess.Popen(command, stdout=log, stderr=log)
+    try:
+        yield process.pid
+    finally:
+        process.terminate()
+        process.wait(STOP_SECONDS)
 
 
 def make_base_images() -> None:

@@ -1,18 +1,17 @@
-"""The container image and README's commands for it, with a real Docker engine."""
+"""The container image, and the commands of README and the manual for it, with a real Docker engine."""
 
 from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 from typing import TYPE_CHECKING
 
 import pytest
 
 from etcdpy.backup.encryption import generate_identity
-from etcdpy.client import Client, prefix
 from tests.backup import drill
+from tests.docker.clone import PORTS, Clone, compose_blocks
 from tests.docker.engine import ROOT, SLIM, docker, missing_requirement, running_engine
 from tests.support.groups import needs
 from tests.support.waiting import eventually
@@ -21,11 +20,14 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-COMMANDS = re.findall(r"docker (?:build|run|compose)[^`&]+", (ROOT / "README.md").read_text())
-BUILD, RUN, COMPOSE = (command.strip() for command in COMMANDS)
+README = (ROOT / "README.md").read_text()
+BUILD, RUN = (command.strip() for command in re.findall(r"docker (?:build|run)[^`&]+", README))
+(COMPOSE,) = re.findall(r"`([^`\n]*docker compose[^`]+)`", README)
+START, UPDATE = compose_blocks("cluster")
+REPAIR, REPAIR_BY_HAND = compose_blocks("replace")
 URL = "http://127.0.0.1:2379"
 MEGABYTE = 1_000_000
-ENDPOINTS = ("127.0.0.1:2379", "127.0.0.1:22379", "127.0.0.1:32379")
+WARNING = "PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET"
 
 pytestmark = [
     pytest.mark.cluster,
@@ -34,28 +36,93 @@ pytestmark = [
 ]
 
 
-@pytest.fixture(scope="module", autouse=True)
-def _image() -> Iterator[None]:
-    with running_engine():
-        shell(BUILD)
-        yield
+@pytest.fixture(scope="module")
+def inside() -> Iterator[tuple[str, ...]]:
+    with running_engine() as prefix:
+        yield prefix
 
 
-def shell(command: str, directory: Path = ROOT) -> str:
-    """Run a command as README shows it."""
-    done = subprocess.run(command, shell=True, cwd=directory, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
-    return done.stdout
+@pytest.fixture
+def clone(inside: tuple[str, ...], tmp_path: Path) -> Clone:
+    return Clone(tmp_path, inside)
+
+
+@pytest.fixture(scope="module")
+def image(inside: tuple[str, ...]) -> None:
+    docker(*BUILD.split()[1:])
+
+
+@pytest.fixture
+def project(clone: Clone, monkeypatch: pytest.MonkeyPatch) -> Iterator[Clone]:
+    """Yield a clone for Compose. At the end, its containers must be on loopback, and are removed."""
+    if clone.attempt("docker compose version").returncode:
+        pytest.skip("Docker's plugin compose is not installed")
+    monkeypatch.setenv("COMPOSE_PROJECT_NAME", "tests")
+    monkeypatch.delenv("ETCDPY_PUBLISH_IP", raising=False)
+    yield clone
+    published = clone.published()
+    clone.run("docker compose down --volumes --timeout=0")
+    assert published <= {"127.0.0.1"}
+
+
+def test_cluster_is_built_and_survives_the_loss_of_each_member(project: Clone) -> None:
+    """One member is killed, one loses its network, one loses its volume; then all are removed and created."""
+    project.attempt("docker image rm --no-prune etcdpy")
+    project.run(COMPOSE)
+    assert project.published() == {"127.0.0.1"}
+
+    project.run("docker compose kill m1")
+    project.put("without-m1", PORTS["m2"])
+    project.run(REPAIR)
+
+    docker("network", "disconnect", "tests_default", "tests-m2-1")
+    project.put("without-m2")
+    docker("network", "connect", "--alias=m2", "tests_default", "tests-m2-1")
+    eventually(lambda: project.run(REPAIR) is not None)
+
+    project.run("docker compose down --volumes m3; echo ETCD_JOIN_PASSWORD=unused >>.env")
+    project.put("without-m3")
+    healthy = project.starts()
+    assert "stopped before m1, because m3 is not healthy" in project.attempt(UPDATE).stderr
+    project.run(REPAIR)
+    assert healthy.items() < project.starts().items()
+
+    project.run("mv .env saved")
+    refusal = project.attempt(UPDATE).stderr
+    project.run("mv saved .env")
+    assert "m1 is published on 127.0.0.1 only, and would be on all addresses" in refusal
+
+    project.run(f"docker compose down; {START}")
+    project.check_members(keys=3)
+
+
+def test_ports_are_public_only_with_a_warning(project: Clone) -> None:
+    for content in ("", "ETCDPY_PUBLISH_IP=\n"):
+        (project.directory / ".env").write_text(content)
+        done = project.attempt("docker compose config --format=json")
+        assert WARNING in done.stderr
+        assert "host_ip" not in done.stdout
+    services = json.loads(done.stdout)["services"]
+    assert [name for name, service in services.items() if "build" in service] == ["m1"]
+
+    project.run("docker compose up --detach m1")
+    assert project.published() == {"0.0.0.0"}
+    project.run("docker compose down --timeout=0")
 
 
 @pytest.mark.sized
-def test_readme_command_runs_a_member() -> None:
-    with subprocess.Popen(RUN.split(), stdout=subprocess.DEVNULL) as command, Client() as client:
-        client.put("a", "b")
-        command.terminate()
+@pytest.mark.usefixtures("image")
+def test_readme_command_runs_a_member(clone: Clone) -> None:
+    with subprocess.Popen(RUN.split(), stdout=subprocess.DEVNULL) as command:
+        try:
+            clone.put("a")
+            assert clone.published() == {"127.0.0.1"}
+        finally:
+            command.terminate()
         assert command.wait() == 0
 
 
+@pytest.mark.usefixtures("image")
 def test_image_has_only_what_a_member_needs() -> None:
     sizes = [int(docker("image", "inspect", "--format={{.Size}}", image)) for image in ("etcdpy", SLIM)]
     assert sizes[0] - sizes[1] < 120 * MEGABYTE
@@ -79,6 +146,7 @@ def test_image_has_only_what_a_member_needs() -> None:
         (["--volume={directory}:/var/lib/etcd"], []),
     ],
 )
+@pytest.mark.usefixtures("image")
 def test_member_runs(options: list[str], arguments: list[str], tmp_path: Path) -> None:
     """A member starts with any user, a read-only file system, and a directory of root."""
     tmp_path.chmod(0o700)
@@ -90,165 +158,120 @@ def test_member_runs(options: list[str], arguments: list[str], tmp_path: Path) -
     docker("rm", "--volumes", container)
 
 
-@pytest.fixture
-def project(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Name the project of compose, and remove it with its volumes at the end."""
-    if subprocess.run(["docker", "compose", "version"], capture_output=True, check=False).returncode:
-        pytest.skip("Docker's plugin compose is not installed")
-    monkeypatch.setenv("COMPOSE_PROJECT_NAME", "tests")
-    yield
-    docker("compose", "down", "--volumes")
+@pytest.mark.slow
+def test_cluster_grows_and_is_upgraded_one_member_at_a_time(project: Clone) -> None:
+    (grow,), (upgrade,) = compose_blocks("grow"), compose_blocks("upgrade")
+    project.run(START)
+    file = project.directory / "docker-compose.yml"
+    text = file.read_text().replace(",http://m3:2379", ",http://m3:2379,http://m4:2379")
+    third = re.search(r"  m3:\n(?:    .*\n)+", text)[0]
+    fourth = third.replace("m3", "m4").replace("32379", "42379")
+    file.write_text(text.replace(third, third + fourth) + "  m4:\n")
+    before = project.starts()
+    project.run(grow)
+    assert len(project.ctl("member list", 42379)["members"]) == 4
+    assert before.items().isdisjoint(project.starts().items())
 
-
-@pytest.mark.usefixtures("project")
-def test_cluster_survives_the_loss_of_each_member() -> None:
-    """One member is killed, one loses its network, one loses its volume; then all are removed and created."""
-    shell(COMPOSE)
-    with Client(ENDPOINTS) as client:
-        docker("compose", "kill", "m1")
-        put(client, "without m1")
-        shell(COMPOSE)
-
-        docker("network", "disconnect", "tests_default", "tests-m2-1")
-        put(client, "without m2")
-        docker("network", "connect", "--alias=m2", "tests_default", "tests-m2-1")
-        shell(COMPOSE)
-
-        docker("compose", "down", "--volumes", "m3")
-        put(client, "without m3")
-        shell(COMPOSE)
-        assert [member.is_learner for member in client.member_list()] == [False] * 3
-
-    docker("compose", "down")
-    shell(COMPOSE)
-    for endpoint in ENDPOINTS:
-        with Client(endpoint) as client:
-            found = client.get(prefix("without"), serializable=True)
-        assert [item.key for item in found] == [b"without m1", b"without m2", b"without m3"]
-
-
-@pytest.mark.usefixtures("project")
-def test_variable_narrows_the_published_ports(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert "host_ip" not in docker("compose", "config")
-    monkeypatch.setenv("ETCDPY_PUBLISH_IP", "127.0.0.1")
-    assert docker("compose", "config").count("host_ip: 127.0.0.1") == 3
+    project.run("echo LABEL release=next >>Dockerfile")
+    since = project.run("date +%s.%N").strip()
+    project.run(upgrade)
+    events = project.run(
+        f"docker events --since={since} --until=$(date +%s.%N) --filter=event=die "
+        "--filter=event=health_status --filter=label=com.docker.compose.project=tests "
+        """--format '{{index .Actor.Attributes "com.docker.compose.service"}} {{.Action}}'"""
+    )
+    steps = [f"m{number} {action}" for number in range(1, 5) for action in ("die", "health_status: healthy")]
+    assert [line for line in events.splitlines() if "exec" not in line] == steps
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("project")
-def test_member_is_replaced_by_hand_and_with_a_password(monkeypatch: pytest.MonkeyPatch) -> None:
-    shell(COMPOSE)
-    docker("compose", "down", "--volumes", "m3")
-    replace_member("m3")
-    with Client(ENDPOINTS) as client:
-        client.user_add("root", "secret")
-        client.user_grant_role("root", "root")
-        client.auth_enable()
-    docker("compose", "down", "--volumes", "m2")
-    monkeypatch.setenv("ETCD_JOIN_PASSWORD", "secret")
-    shell(COMPOSE)
-    assert "secret" not in docker("compose", "logs")
+def test_member_is_replaced_by_hand_and_with_a_password(project: Clone) -> None:
+    project.run(START)
+    healthy = {name: start for name, start in project.starts().items() if name != "m3"}
+    (lost,) = (one["ID"] for one in project.ctl("member list")["members"] if one["name"] == "m3")
+    project.run("docker compose down --volumes m3")
+    for command in REPAIR_BY_HAND.replace(" ID", f" {lost:x}").splitlines():
+        # Refused until the other members have been connected for five seconds.
+        eventually(lambda command=command: project.run(command) is not None)
+
+    for arguments in ("user add root:secret", "user grant-role root root", "auth enable"):
+        project.run(f"docker compose exec m1 etcdctl {arguments}")
+    project.run("docker compose down --volumes m3")
+    assert project.attempt(REPAIR).returncode != 0
+    assert "refuses the credentials" in project.run("docker compose logs m3")
+    project.run("echo ETCD_JOIN_PASSWORD=secret >>.env; docker compose up --wait m3")
+    assert healthy.items() < project.starts().items()
+    project.run(UPDATE)
+    assert "secret" not in project.run("docker compose logs")
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("project")
-def test_cluster_is_recovered_from_one_volume_and_from_a_backup(tmp_path: Path) -> None:
-    shell(COMPOSE)
-    with Client(ENDPOINTS[0]) as client:
-        put(client, "kept")
-        client.save_snapshot(tmp_path / "backup.db")
-    docker("compose", "down", "--volumes", "m2", "m3")
-    docker("compose", "up", "--detach")
-    eventually(lambda: "has no quorum" in docker("compose", "logs", "m2"))
-    docker("compose", "stop")
-    forced = docker("compose", "run", "--detach", "--rm", "m1", "--force-new-cluster")
-    eventually(lambda: "ready to serve client requests" in shell(f"docker logs {forced} 2>&1"))
-    docker("stop", forced)
-    shell(COMPOSE)
-    check_kept()
+def test_cluster_is_recovered_from_one_volume_and_from_a_backup(project: Clone) -> None:
+    recover, restore = compose_blocks("recover")
+    project.run(START)
+    project.put("kept")
+    project.run(
+        "docker compose exec m1 etcdctl snapshot save /tmp/backup.db; docker compose cp m1:/tmp/backup.db ."
+    )
+    # Without containers nothing protects the volume of m1, so this shows that the command leaves it alone.
+    project.run("docker compose down; docker compose down --volumes m2 m3; docker compose up --detach")
+    eventually(lambda: "has no quorum" in project.run("docker compose logs m2"))
+    stop, force, *start = recover.splitlines()
+    project.run(stop)
+    forced = project.run(force.replace(" run ", " run --detach ")).strip()
+    eventually(lambda: "ready to serve client requests" in project.run(f"docker logs {forced} 2>&1"))
+    docker("kill", "--signal=INT", forced)
+    eventually(lambda: not docker("ps", "--quiet", f"--filter=id={forced}"))
+    project.run("\n".join(start))
+    project.check_members()
 
-    page = (ROOT / "docs/operate/recover.md").read_text()
-    (commands,) = re.findall(r"docker compose down --volumes\n[^`]+", page)
-    shell("set -e\n" + commands.replace("backup.db", str(tmp_path / "backup.db")))
-    check_kept()
+    project.run(restore)
+    project.check_members()
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("project")
-def test_cluster_is_restored_from_its_archive(tmp_path: Path) -> None:
-    """The commands of the manual run in a directory of their own, because they create files."""
-    section = (ROOT / "docs/operate/drills.md").read_text().partition("## Docker Compose")[2]
-    turn_on, restore, *_ = re.findall(r"```sh\n([^`]+)", section)
-    shutil.copy(ROOT / "docker-compose.yml", tmp_path)
-    shutil.copytree(ROOT / "deploy/compose", tmp_path / "deploy/compose")
+def test_cluster_is_restored_from_its_archive(project: Clone) -> None:
+    turn_on, restore = compose_blocks("drills")
     private, public = generate_identity()
-    (tmp_path / "key.txt").write_text(private)
-    (tmp_path / "backup.env").write_text(f"ETCD_BACKUP_RECIPIENT={public}\n")
-    url = (tmp_path / "backup").as_uri()
-    shell(f"set -e\n{turn_on}", tmp_path)
+    (project.directory / "key.txt").write_text(private)
+    (project.directory / "backup.env").write_text(f"ETCD_BACKUP_RECIPIENT={public}")
+    url = (project.directory / "backup").as_uri()
+    project.run(START)
+    project.run(turn_on)
     drill.wait_until_archived(url, 1)
-    with Client(ENDPOINTS) as client:
-        put(client, "kept")
-        header = client.get("kept").header
-    drill.wait_until_archived(url, header.revision)
-    docker("compose", "kill")
-    shell(restore, tmp_path)
-    check_kept()
-    with Client(ENDPOINTS) as client:
-        assert client.get("kept").header.cluster_id != header.cluster_id
+    project.put("kept")
+    header = project.ctl("get kept")["header"]
+    drill.wait_until_archived(url, header["revision"])
+    project.run("docker compose kill")
+    project.run(restore)
+    project.check_members()
+    assert project.ctl("get kept")["header"]["cluster_id"] != header["cluster_id"]
     drill.wait_until_archived(url, 1_000_000_000)
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("project")
-@pytest.mark.parametrize("release", ["71f7abd", "eadd071"])
-def test_images_and_volumes_of_a_release(release: str, tmp_path: Path) -> None:
+@pytest.mark.usefixtures("image")
+@pytest.mark.parametrize("release", ["71f7abd", "eadd071", "c9dae859"])
+def test_images_and_volumes_of_a_release(release: str, project: Clone) -> None:
     """The release writes volumes with its own compose file. Then our file runs its image, and ours."""
-    image = build_release(release, tmp_path)
-    override = tmp_path / "image.json"
-    override.write_text(json.dumps({"services": {name: {"image": image} for name in ("m1", "m2", "m3")}}))
-    for directory in (tmp_path, ROOT):
-        docker("compose", f"--file={directory}/docker-compose.yml", f"--file={override}", "up", "--wait")
-        if directory is tmp_path:
-            with Client(ENDPOINTS) as client:
-                put(client, "kept")
-        check_kept()
+    image = build_release(release, project)
+    override = {"services": {name: {"image": image} for name in PORTS}}
+    (project.directory / "image.json").write_text(json.dumps(override))
+    project.run("echo ETCDPY_PUBLISH_IP=127.0.0.1 >.env")
+    project.run("docker compose --env-file=.env --file=old/docker-compose.yml --file=image.json up --wait")
+    project.put("kept")
+    project.run(f"COMPOSE_FILE=docker-compose.yml:image.json {UPDATE}")
+    project.check_members()
     # One member of this release replaces itself among those of the old one.
-    docker("compose", "down", "--volumes", "m3")
-    shell(f"{COMPOSE} m3")
-    check_kept()
-    shell(COMPOSE)
-    check_kept()
+    project.run(f"docker compose down --volumes m3; {REPAIR}")
+    project.check_members()
+    project.run(UPDATE)
+    project.check_members()
 
 
-def build_release(release: str, directory: Path) -> str:
-    """Build the image of a commit, without compiling it, and return its name."""
-    shell(f"git archive {release} | tar -x -C {directory}")
-    dockerfile = directory / "Dockerfile"
-    dockerfile.write_text(dockerfile.read_text().replace("ETCDPY_PURE=0", "ETCDPY_PURE=1"))
-    docker("build", "--tag", f"etcdpy:{release}", directory)
+def build_release(release: str, clone: Clone) -> str:
+    """Build the image of a commit in the directory `old`, without compiling it, and return its name."""
+    clone.run(f"mkdir old; git -C {ROOT} archive {release} | tar -x -C old")
+    clone.run("sed -i s/ETCDPY_PURE=0/ETCDPY_PURE=1/ old/Dockerfile")
+    clone.run(f"docker build --tag etcdpy:{release} old")
     return f"etcdpy:{release}"
-
-
-def check_kept() -> None:
-    """Check that there are three voters, and that each has the key `kept`."""
-    for endpoint in ENDPOINTS:
-        with Client(endpoint) as client:
-            eventually(lambda client=client: [item.key for item in client.get(prefix("kept"))] == [b"kept"])
-            assert [member.is_learner for member in client.member_list()] == [False] * 3
-
-
-def put(client: Client, key: str) -> None:
-    """Write a key. The member that led may just have been stopped, so the first attempt can fail."""
-    eventually(lambda: client.put(key, "").header.revision > 0)
-
-
-def replace_member(name: str) -> None:
-    """Replace a member that has lost its volume by hand, as docs/operate/replace.md describes."""
-    etcdctl = ("compose", "exec", "--no-TTY", "m1", "etcdctl", "member")
-    lost = re.search(rf"(\w+), started, {name}", docker(*etcdctl, "list"))
-    assert lost is not None
-    # Refused until the other members have been connected for five seconds.
-    eventually(lambda: bool(docker(*etcdctl, "remove", lost[1])))
-    eventually(lambda: bool(docker(*etcdctl, "add", name, f"--peer-urls=http://{name}:2380")))
-    shell(f"ETCD_INITIAL_CLUSTER_STATE=existing docker compose up --wait {name}")

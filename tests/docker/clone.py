@@ -1,0 +1,79 @@
+"""A fresh clone in which the commands of the manual run, and a client in the engine's network namespace."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+from tests.docker.engine import ROOT
+from tests.support.waiting import eventually
+
+FILES = (
+    "docker-compose.yml",
+    "Dockerfile",
+    ".dockerignore",
+    "pyproject.toml",
+    "setup.py",
+    "README.md",
+    "LICENSE",
+)
+ETCDPYCTL = Path(sys.executable).parent / "etcdpyctl"
+PORTS = {"m1": 2379, "m2": 22379, "m3": 32379}
+
+
+def compose_blocks(page: str) -> list[str]:
+    """Return the blocks of an operating page that use Compose."""
+    blocks = re.findall(r"```sh\n([^`]+)", (ROOT / f"docs/operate/{page}.md").read_text())
+    return [block for block in blocks if re.search(r"docker compose|deploy/compose", block)]
+
+
+class Clone:
+    """A copy of the files that a user of Docker needs. Commands create files in it, such as `.env`."""
+
+    def __init__(self, directory: Path, inside: tuple[str, ...]) -> None:
+        self.directory = directory
+        self.inside = inside
+        for name in FILES:
+            shutil.copy(ROOT / name, directory)
+        for name in ("etcdpy", "deploy/compose"):
+            shutil.copytree(ROOT / name, directory / name, ignore=shutil.ignore_patterns("__pycache__"))
+
+    def attempt(self, commands: str) -> subprocess.CompletedProcess[str]:
+        command = [*self.inside, "sh", "-ec", commands]
+        return subprocess.run(command, cwd=self.directory, capture_output=True, text=True, check=False)
+
+    def run(self, commands: str) -> str:
+        """Run commands that must succeed, and return their output."""
+        done = self.attempt(commands)
+        assert done.returncode == 0, f"{commands}: {done.stdout}{done.stderr}"
+        return done.stdout
+
+    def ctl(self, arguments: str, port: int = 2379) -> Any:
+        """Run `etcdpyctl` at a published port, and return its JSON output."""
+        return json.loads(self.run(f"{ETCDPYCTL} --endpoints=127.0.0.1:{port} -w json {arguments}"))
+
+    def put(self, key: str, port: int = 2379) -> None:
+        """Write a key. The member that led may just have been stopped, so the first attempt can fail."""
+        eventually(lambda: self.ctl(f"put {key} value", port))
+
+    def check_members(self, keys: int = 1) -> None:
+        """Check that each of the three members has so many keys, and that all are voters."""
+        for port in PORTS.values():
+            eventually(lambda port=port: self.ctl("get --prefix ''", port).get("count") == keys)
+        assert [one.get("isLearner") for one in self.ctl("member list")["members"]] == [None] * 3
+
+    def starts(self) -> dict[str, str]:
+        """Return the time at which each running member was started."""
+        template = "{{.Config.Hostname}} {{.State.StartedAt}}"
+        listed = self.run(f"docker inspect --format '{template}' $(docker compose ps --quiet)")
+        return dict(line.split() for line in listed.splitlines())
+
+    def published(self) -> set[str]:
+        """Return the addresses on which the engine listens for members, as the kernel reports them."""
+        listeners = [line.split()[3] for line in self.run("ss -Hltn4").splitlines()]
+        return {one.rpartition(":")[0] for one in listeners if one.endswith("2379")}
