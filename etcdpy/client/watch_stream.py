@@ -4,9 +4,9 @@ A watch records the first revision that it has not delivered yet. On a new strea
 revision, so no event is lost. Events before it are dropped, so none comes twice. This works because a server
 never splits the events of one revision over several responses, except as fragments, which are joined here.
 
-Responses name their watch by the id that we chose at its creation. A refused creation may have the id -1
-instead. Creations are answered in order, so such a response belongs to the oldest creation without a
-response.
+A member uses the ids that we choose and answers creations in order. etcd's gRPC proxy numbers watches itself,
+from 0, and answers in any order. So a watch has the id of the response to its creation, and only one creation
+is in flight until the first response has shown that the server uses our ids.
 """
 
 from __future__ import annotations
@@ -107,7 +107,11 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         self._buffered_events_max = buffered_events_max
         self._watches: dict[WatchState, None] = {}
         self._by_id: dict[int, WatchState] = {}
-        self._pending_creations: deque[int] = deque()
+        self._unsent: dict[WatchState, None] = {}
+        """The watches whose creation waits for the response to another one."""
+        self._creating: deque[WatchState] = deque()
+        self._keeps_ids: bool | None = None
+        """Whether the server of this stream uses our ids; None until it has created a watch."""
         self._last_id = 0
 
     # Methods for `BaseWatch`.
@@ -160,7 +164,9 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
 
     def on_open(self) -> None:
         self._by_id.clear()
-        self._pending_creations.clear()
+        self._unsent.clear()
+        self._creating.clear()
+        self._keeps_ids = None
         for watch in self._watches:
             if watch.stage is not Stage.PAUSED:
                 self._send_create(watch)
@@ -177,7 +183,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
 
     def on_response(self, response: pb.WatchResponse) -> None:
         if response.created:
-            watch = self._next_created_watch()
+            watch = self._match_creation(response)
         elif response.watch_id == _PROGRESS_ID and not response.canceled:
             self._deliver_progress(response.header.revision)
             return
@@ -195,19 +201,37 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
     # Creation and end.
 
     def _send_create(self, watch: WatchState) -> None:
-        self._last_id += 1
-        watch.watch_id = self._last_id
         watch.stage = Stage.CREATING
         watch.fragments = []
-        request = pb.WatchCreateRequest()
-        request.CopyFrom(watch.request)
-        request.start_revision, request.watch_id = watch.next_revision, watch.watch_id
-        self._by_id[watch.watch_id] = watch
-        self._pending_creations.append(watch.watch_id)
-        self.send(pb.WatchRequest(create_request=request))
+        self._unsent[watch] = None
+        self._send_creations()
 
-    def _next_created_watch(self) -> WatchState | None:
-        return self._by_id.get(self._pending_creations.popleft()) if self._pending_creations else None
+    def _send_creations(self) -> None:
+        while self._unsent and (self._keeps_ids or not self._creating):
+            watch = next(iter(self._unsent))
+            del self._unsent[watch]
+            self._last_id += 1
+            watch.watch_id = self._last_id
+            request = pb.WatchCreateRequest()
+            request.CopyFrom(watch.request)
+            request.start_revision, request.watch_id = watch.next_revision, watch.watch_id
+            self._creating.append(watch)
+            self.send(pb.WatchRequest(create_request=request))
+
+    def _match_creation(self, response: pb.WatchResponse) -> WatchState | None:
+        """Return the watch whose creation this response answers, and record the id that it has got."""
+        if not self._creating:
+            return None
+        watch = self._creating.popleft()
+        if not response.canceled:
+            if self._keeps_ids is None:
+                self._keeps_ids = response.watch_id == watch.watch_id
+            watch.watch_id = response.watch_id
+            self._by_id[watch.watch_id] = watch
+            if watch.stage is Stage.ENDED:
+                self._send_cancel(watch)
+        self._send_creations()
+        return watch
 
     def _handle_created(self, watch: WatchState, header: pb.ResponseHeader) -> None:
         self.confirm_token()
@@ -238,17 +262,26 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
                 ),
             )
         else:
-            del self._by_id[watch.watch_id]
+            self._forget_id(watch)
             self._end_watch(watch, error_from_reason(reason))
         self.close_if_idle()
 
     def _send_cancel(self, watch: WatchState) -> None:
-        if self._by_id.pop(watch.watch_id, None) is not None:
+        """Cancel a watch at the server. If its id is not known yet, `_match_creation` does so later."""
+        if self._forget_id(watch):
             self.send(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=watch.watch_id)))
+
+    def _forget_id(self, watch: WatchState) -> bool:
+        """Stop routing responses to a watch. Return False if the server has not given it an id."""
+        if self._by_id.get(watch.watch_id) is not watch:
+            return False
+        del self._by_id[watch.watch_id]
+        return True
 
     def _end_watch(self, watch: WatchState, error: EtcdError | None) -> None:
         watch.stage, watch.error = Stage.ENDED, error
         self._watches.pop(watch, None)
+        self._unsent.pop(watch, None)
         watch.changed.notify()
 
     # Events.

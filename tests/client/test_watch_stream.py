@@ -144,6 +144,32 @@ def test_refusal_without_id_belongs_to_the_oldest_creation() -> None:
     assert second.stage is Stage.OPEN
 
 
+def test_creations_are_sent_together_once_the_server_has_used_an_id_of_ours() -> None:
+    stream = ListStream()
+    watches = [stream.add(pb.WatchCreateRequest(key=b"k")) for _ in range(3)]
+    assert len(stream.connect()) == 1
+    stream.on_response(response(watches[0].watch_id, 5, created=True))
+    assert len(stream.sent) == 3
+
+
+def test_proxy_that_numbers_watches_itself_gets_one_creation_at_a_time() -> None:
+    stream = ListStream()
+    watches = [stream.add(pb.WatchCreateRequest(key=b"k")) for _ in range(6)]
+    stream._last_id = 0
+    stream.connect()
+    stream.cancel(watches.pop())  # it is never sent
+    for number in range(5):
+        assert sum(one.HasField("create_request") for one in stream.sent) == number + 1
+        if number == 2:
+            stream.cancel(watches[2])  # our id for it is that of the next one at the proxy
+        stream.on_response(response(number, 10, created=True))
+    assert [one.cancel_request.watch_id for one in stream.sent if one.HasField("cancel_request")] == [2]
+    for number in range(5):
+        stream.on_response(response(number, 20, [put(11 + number)]))
+    assert [delivered_revisions(stream, watch) for watch in watches] == [[11], [12], [], [14], [15]]
+    assert len(stream.sent) == 6
+
+
 def test_errors_for_cancel_reasons() -> None:
     assert isinstance(error_from_reason(""), WatchEnded)
     assert isinstance(error_from_reason("because"), WatchEnded)
