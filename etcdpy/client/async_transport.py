@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 import grpc.aio
 
 from etcdpy.client import forks
-from etcdpy.client.direct_calls import DirectMethod, rpc_error
 from etcdpy.client.errors import Closed
 from etcdpy.client.routes import RETIRE_S, Routes
 
@@ -126,7 +125,6 @@ class AsyncTransport:
         self._channels: dict[Endpoint, grpc.aio.Channel] = {}
         self._methods: dict[tuple[str, Any], Any] = {}
         """By the endpoint's text, which is quicker to hash than the endpoint, and the RPC."""
-        self._direct_calls: set[Any] = set()
         self._is_closed = False
         self._tasks: set[asyncio.Task[None]] = set()
         self._shielded: set[asyncio.Task[None]] = set()
@@ -135,8 +133,6 @@ class AsyncTransport:
     def after_fork(self) -> None:
         """Leave the parent's channels and tasks alone."""
         forks.abandon(*self._channels.values(), *self._retired, self._routes, *self._tasks, *self._shielded)
-        forks.abandon(*self._direct_calls)
-        self._direct_calls.clear()
         self._routes, self._retired = Routes(self._settings), []
         self._channels, self._methods, self._tasks, self._shielded = {}, {}, set(), set()
 
@@ -157,7 +153,8 @@ class AsyncTransport:
             task = asyncio.current_task()
             if not self._is_closed or (task is not None and task.cancelling()):
                 raise
-            raise rpc_error(grpc.StatusCode.CANCELLED, _CLOSED_TEXT) from None
+            empty = grpc.aio.Metadata()
+            raise grpc.aio.AioRpcError(grpc.StatusCode.CANCELLED, empty, empty, _CLOSED_TEXT) from None
         except grpc.RpcError as error:
             if not await self._has_found_tunnel(endpoint, error):
                 raise self._routes.explain(endpoint, error) from None
@@ -255,10 +252,9 @@ class AsyncTransport:
         channels = [*self._channels.values(), *self._retired]
         self._channels, self._retired = {}, []
         self._methods.clear()
-        for call in list(self._direct_calls):
-            call.cancel(_CLOSED_TEXT)
         for channel in channels:
             await channel.close()
+        forks.connected_aio.discard(self)
         self._routes.close()
 
     async def _has_found_tunnel(self, endpoint: Endpoint, error: grpc.RpcError) -> bool:
@@ -299,8 +295,6 @@ class AsyncTransport:
                 response_deserializer=rpc.response.FromString,
                 _registered_method=True,  # as generated stubs do; the path is prepared once
             )
-            if shape == "unary_unary" and DirectMethod.can_replace(method):
-                method = DirectMethod(method, rpc, self._direct_calls).call
             self._methods[endpoint.text, rpc] = method
         return method
 
@@ -320,6 +314,7 @@ class AsyncTransport:
             else:
                 channel = grpc.aio.secure_channel(target, credentials, options)
             self._channels[endpoint] = channel
+            forks.connected_aio.add(self)
             if self.on_channel is not None:
                 self.on_channel()
         return channel

@@ -9,8 +9,10 @@ grpcio does not survive every fork. In such a child it would hang or crash, so `
 
 from __future__ import annotations
 
+import logging
 import os
 import threading
+import warnings
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 from weakref import WeakSet
@@ -50,6 +52,8 @@ _objects: Final[WeakSet[Resettable]] = WeakSet()
 _locks: Final[WeakSet[Any]] = WeakSet()
 running_calls: Final[set[object]] = set()
 """The streaming calls in progress, kept up to date by the transports."""
+connected_aio: Final[WeakSet[object]] = WeakSet()
+"""The asyncio transports that have channels."""
 
 
 def register(resettable: Resettable) -> None:
@@ -85,7 +89,8 @@ def cancel_call(call: Any, pid: int) -> None:
     """Cancel a streaming call, if this is the process that has started it."""
     reset_if_forked()
     if pid == os.getpid():
-        call.cancel()
+        # A tracing interceptor may return a generator. Closing it frees the call, which cancels it.
+        (call.cancel if hasattr(call, "cancel") else call.close)()
         running_calls.discard(call)
 
 
@@ -109,6 +114,7 @@ def reset_if_forked() -> None:
     _process.has_inherited_aio = _process.has_used_aio
     abandon(*running_calls)
     running_calls.clear()
+    connected_aio.clear()
     for lock in list(_locks):
         lock._at_fork_reinit()  # as the standard library does for its own locks
     for resettable in list(_objects):
@@ -127,5 +133,19 @@ def _find_refusal() -> str:
     return ""
 
 
+def _warn_before_fork() -> None:
+    """Warn if grpcio's epoll threads can abort the child, which happens before any code of ours runs."""
+    if not connected_aio or os.environ.get("GRPC_POLL_STRATEGY") == "poll":
+        return
+    text = (
+        "fork() while an AsyncClient is connected: grpcio can abort the child process; start it with the "
+        '"spawn" method, as in ProcessPoolExecutor(mp_context=multiprocessing.get_context("spawn"))'
+    )
+    try:
+        warnings.warn(text, RuntimeWarning, stacklevel=2)
+    except RuntimeWarning:  # a filter has turned it into an error, which a fork handler cannot raise
+        logging.getLogger("etcdpy.client").warning(text)
+
+
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=reset_if_forked)
+    os.register_at_fork(before=_warn_before_fork, after_in_child=reset_if_forked)

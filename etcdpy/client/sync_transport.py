@@ -21,7 +21,7 @@ from etcdpy.client.routes import RETIRE_S, Routes
 from etcdpy.client.sync_async import run_sync
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine
+    from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
     from contextlib import AbstractContextManager
 
     from google.protobuf.message import Message
@@ -46,8 +46,14 @@ class SyncStream(Generic[Request, Response]):
     ) -> None:
         self._examine = examine
         self._outgoing: queue.SimpleQueue[Request | None] = queue.SimpleQueue()
-        self._call = method(iter(self._outgoing.get, None), metadata=metadata, timeout=timeout)
+        self._must_abort = False
+        self._call = method(self._requests(), metadata=metadata, timeout=timeout)
         forks.running_calls.add(self)
+
+    def _requests(self) -> Iterator[Request]:
+        yield from iter(self._outgoing.get, None)
+        if self._must_abort:
+            raise ConnectionAbortedError("the client ends a stream that an interceptor has wrapped")
 
     def send(self, request: Request) -> None:
         self._outgoing.put(request)
@@ -60,7 +66,10 @@ class SyncStream(Generic[Request, Response]):
             raise self._examine(error) from None
 
     def cancel(self) -> None:
-        self._call.cancel()
+        if hasattr(self._call, "cancel"):
+            self._call.cancel()
+        else:  # an interceptor's generator; grpcio cancels a call whose requests raise an exception
+            self._must_abort = True
         # grpcio's thread still waits for the next request. None ends it.
         self._outgoing.put(None)
         forks.running_calls.discard(self)
@@ -227,10 +236,8 @@ class SyncTransport:
     async def _close_if_failing(self, channel: Any) -> None:
         """Keep a retired channel from dialing again and again."""
         await self.sleep(RETIRE_S)
-        failing = grpc.ChannelConnectivity.TRANSIENT_FAILURE.value[0]
         with self._lock:
-            # Only `grpc.aio` has a public way to read the state without starting a thread.
-            if channel in self._retired and channel._channel.check_connectivity_state(False) == failing:
+            if channel in self._retired and _is_failing(channel):
                 self._retired.remove(channel)
                 channel.close()
 
@@ -266,6 +273,14 @@ class SyncTransport:
                 if self.on_channel is not None:
                     self.on_channel()
             return channel
+
+
+def _is_failing(channel: Any) -> bool:
+    """Return whether a channel cannot connect. Only `grpc.aio` has a public way that starts no thread."""
+    while channel is not None and not hasattr(channel, "check_connectivity_state"):
+        channel = getattr(channel, "_channel", None)  # each interceptor adds a wrapper
+    failing = grpc.ChannelConnectivity.TRANSIENT_FAILURE.value[0]
+    return channel is not None and bool(channel.check_connectivity_state(False) == failing)
 
 
 def _report_unprepared_gevent() -> None:

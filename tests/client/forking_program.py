@@ -13,6 +13,7 @@ import queue
 import signal
 import sys
 import threading
+import warnings
 
 from etcdpy.client import AsyncClient, Client, ForkError, op, prefix
 
@@ -129,6 +130,29 @@ async def asynchronous() -> None:
         assert lock.is_held
 
 
+async def warned() -> None:
+    """Only a fork beside a connected `AsyncClient` gets a warning, and no filter makes the fork fail."""
+
+    def fork(action: str) -> list[str]:
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter(action, RuntimeWarning)
+            if not (pid := os.fork()):
+                os._exit(0)
+        os.waitpid(pid, 0)  # grpcio may have aborted it
+        return [f"{one.filename}: {one.message}" for one in caught if one.category is RuntimeWarning]
+
+    sys.unraisablehook = lambda _: os._exit(4)
+    async with AsyncClient(ENDPOINT) as client:
+        assert fork("always") == []
+        await client.get("k")
+        (text,) = fork("always")
+        assert text.startswith(__file__)
+        assert '"spawn"' in text
+        fork("error")
+        await client.get("k")
+    assert fork("always") == []
+
+
 def unused() -> None:
     """A client that is created on import works in each worker of a preforking server."""
     client = AsyncClient(ENDPOINT)
@@ -149,5 +173,7 @@ if SCENARIO == "blocking":
 elif SCENARIO == "without fork support":
     blocking(is_grpcio_usable=False)
     follow(is_grpcio_usable=False)
+elif SCENARIO == "warning":
+    asyncio.run(warned())
 else:
     asyncio.run(asynchronous())

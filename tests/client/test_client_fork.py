@@ -12,7 +12,7 @@ import pytest
 PROGRAM = Path(__file__).with_name("forking_program.py")
 
 
-@pytest.mark.parametrize("scenario", ["blocking", "without fork support", "asyncio"])
+@pytest.mark.parametrize("scenario", ["blocking", "without fork support", "asyncio", "warning"])
 def test_child_is_separate_from_its_parent(shared_server, scenario):
     environment = {name: value for name, value in os.environ.items() if name != "GRPC_ENABLE_FORK_SUPPORT"}
     if scenario == "without fork support":

@@ -1,34 +1,17 @@
-"""The fast path of `AsyncClient` for unary calls behaves like the public way of `grpc.aio`."""
+"""Unary calls of `AsyncClient` at a scripted server: results, errors, cancellation and TLS."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import gc
-from types import SimpleNamespace
 
 import grpc
 import pytest
 
-from etcdpy.client import (
-    AsyncClient,
-    Cancelled,
-    DeadlineExceeded,
-    NoSpace,
-    NotSent,
-    Settings,
-    Tls,
-    direct_calls,
-)
+from etcdpy.client import AsyncClient, Cancelled, DeadlineExceeded, NoSpace, NotSent, Settings, Tls
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.pki import Authority
-
-
-@pytest.fixture(params=["direct", "public"])
-def is_direct(request, monkeypatch):
-    """Selects the way. The direct one is also tried with releases of grpcio that are not known yet."""
-    monkeypatch.setattr(direct_calls, "VERSION_MAX", (99, 0) if request.param == "direct" else (1, 0))
-    return request.param == "direct"
 
 
 class Puts:
@@ -73,7 +56,7 @@ async def connected(credentials=None, tls=None):
         await server.stop(None)
 
 
-def test_responses_errors_metadata_and_deadlines(is_direct, one_round):
+def test_responses_errors_metadata_and_deadlines(one_round):
     async def main():
         async with connected() as (client, puts):
             assert (await client.put("k", "abc")).header.revision == 3
@@ -92,12 +75,11 @@ def test_responses_errors_metadata_and_deadlines(is_direct, one_round):
 
 
 @pytest.mark.parametrize("how", ["cancel", "close"])
-def test_call_that_is_given_up_ends_at_the_server(is_direct, how):
+def test_call_that_is_given_up_ends_at_the_server(how):
     async def main():
         async with connected() as (client, puts):
             task = asyncio.create_task(client.put("hang", ""))
             await puts.is_waiting.wait()
-            assert bool(client._transport._direct_calls) == is_direct
             if how == "cancel":
                 task.cancel()
                 with pytest.raises(asyncio.CancelledError):
@@ -109,12 +91,11 @@ def test_call_that_is_given_up_ends_at_the_server(is_direct, how):
                     await task
                 assert caught.value.maybe_applied
             await asyncio.wait_for(puts.was_cancelled.wait(), 60)
-            assert not client._transport._direct_calls
 
     asyncio.run(main())
 
 
-def test_each_of_many_callers_gets_its_own_outcome(is_direct):
+def test_each_of_many_callers_gets_its_own_outcome():
     async def main():
         async with connected() as (client, puts):
             late = asyncio.create_task(client.put("hang", ""))
@@ -123,39 +104,12 @@ def test_each_of_many_callers_gets_its_own_outcome(is_direct):
             calls += [client.put("refuse", ""), client.within(0.02).put("hang", "")]
             outcomes = asyncio.gather(*calls, return_exceptions=True)
             await asyncio.sleep(0)
-            assert (len(client._transport._direct_calls) > 20) == is_direct
             *results, refused, expired = await outcomes
             assert [one.header.revision for one in results] == list(range(20))
             assert isinstance(refused, NoSpace)
             assert isinstance(expired, DeadlineExceeded)
             late.cancel()
             await asyncio.wait([late])
-            assert not client._transport._direct_calls
-
-    asyncio.run(main())
-
-
-@pytest.mark.parametrize("how", ["cancel", "close"])
-def test_call_that_is_given_up_while_it_waits_for_its_turn_is_not_sent(is_direct, how):
-    async def main():
-        async with connected() as (client, puts):
-            first = asyncio.create_task(client.put("hang", ""))
-            await puts.is_waiting.wait()
-            second = asyncio.create_task(client.put("given up", ""))
-            await asyncio.sleep(0)
-            if how == "cancel":
-                second.cancel()
-                with pytest.raises(asyncio.CancelledError):
-                    await second
-                await client.put("next", "")
-                first.cancel()
-            else:
-                await client.close()
-                with pytest.raises(Cancelled, match="Channel closed"):
-                    await second
-            await asyncio.gather(first, return_exceptions=True)
-            assert b"given up" not in puts.keys
-            assert not client._transport._direct_calls
 
     asyncio.run(main())
 
@@ -180,7 +134,7 @@ def test_interceptors_of_a_tracing_library_see_the_calls(monkeypatch):
     assert seen == [b"k"]
 
 
-def test_tls(is_direct, one_round, tmp_path):
+def test_tls(one_round, tmp_path):
     authority, stranger = Authority(tmp_path / "ours"), Authority(tmp_path / "other")
     files = authority.server(hosts=("127.0.0.1",))
     credentials = grpc.ssl_server_credentials([(files.key.read_bytes(), files.cert.read_bytes())])
@@ -195,7 +149,7 @@ def test_tls(is_direct, one_round, tmp_path):
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # grpcio's own
-def test_client_whose_event_loop_is_closed_sends_nothing(is_direct, shared_server):
+def test_client_whose_event_loop_is_closed_sends_nothing(shared_server):
     client = shared_server.async_client()
     asyncio.run(client.put("k", "first"))
     with pytest.raises(RuntimeError, match="Event loop is closed"):
@@ -204,44 +158,3 @@ def test_client_whose_event_loop_is_closed_sends_nothing(is_direct, shared_serve
     gc.collect()
     with shared_server.client() as other:
         assert other.get("k").value == b"first"
-
-
-@pytest.mark.parametrize(
-    "channel",
-    [
-        SimpleNamespace(),
-        SimpleNamespace(call=lambda: None),
-        SimpleNamespace(call=lambda *_: SimpleNamespace()),
-        SimpleNamespace(call=lambda *_: SimpleNamespace(unary_unary=lambda: None)),
-    ],
-    ids=["no call", "other arguments of call", "no unary_unary", "other arguments of unary_unary"],
-)
-def test_changed_private_layer_is_not_used(monkeypatch, channel):
-    monkeypatch.setattr(direct_calls, "VERSION_MAX", (99, 0))
-    make = grpc.aio._channel.Channel.unary_unary
-
-    class Changed:
-        _channel = channel
-
-        def __init__(self, *arguments, **options):
-            self.method = make(*arguments, **options)
-
-        def __getattr__(self, name):
-            return getattr(self.method, name)
-
-        def __call__(self, *arguments, **options):
-            return self.method(*arguments, **options)
-
-    monkeypatch.setattr(grpc.aio._channel.Channel, "unary_unary", lambda *a, **k: Changed(*a, **k))
-
-    async def main():
-        async with connected() as (client, _):
-            return [(await client.put("k", value)).header.revision for value in ("a", "bc")]
-
-    assert asyncio.run(main()) == [1, 2]
-
-
-@pytest.mark.parametrize("version", ["1.79.9", "1.999.0", "2.0.0rc1", "2rc1", "unknown"])
-def test_other_releases_of_grpcio_use_the_public_way(monkeypatch, version):
-    monkeypatch.setattr(grpc, "__version__", version)
-    assert not direct_calls.DirectMethod.can_replace(SimpleNamespace(_interceptors=[]))
