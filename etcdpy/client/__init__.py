@@ -67,6 +67,7 @@ if TYPE_CHECKING:
     from etcdpy.client.lock import Lock as Lock
     from etcdpy.client.queue_item import AsyncQueueItem as AsyncQueueItem
     from etcdpy.client.queue_item import QueueItem as QueueItem
+    from etcdpy.client.queue_retries import DeadLetter as DeadLetter
     from etcdpy.client.results import Batch as Batch
     from etcdpy.client.results import DeleteResult as DeleteResult
     from etcdpy.client.results import Event as Event
@@ -111,6 +112,7 @@ _NAMES: Final = {
     "lease": "AsyncLease Lease TimeToLive",
     "lock": "AsyncLock Lock",
     "queue_item": "AsyncQueueItem QueueItem",
+    "queue_retries": "DeadLetter",
     "semaphore": "AsyncSemaphore Semaphore",
     "settings": "BadEndpoint Settings Tls",
     "srv": "srv_endpoints",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import functools
+import inspect
 from typing import TYPE_CHECKING, ParamSpec, TypeVar
 
 from etcdpy.client.arguments import checked_timeout
@@ -167,4 +168,7 @@ def operation_method(build: Callable[P, Operation[T]]) -> sync_or_async[Calls, P
         return await calls._run(build(*args, **kwargs))
 
     functools.update_wrapper(run, build)
+    signature = inspect.signature(build)
+    receiver = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
+    vars(run)["__signature__"] = signature.replace(parameters=[receiver, *signature.parameters.values()])
     return sync_or_async(run)

@@ -24,11 +24,12 @@ from etcdpy.client.watch_stream import WatchStream
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
     from types import TracebackType
-    from typing import Self
+    from typing import Self, Unpack
 
     from etcdpy.client.keys import Key
     from etcdpy.client.lease import AsyncLease, Lease
     from etcdpy.client.semaphore import AsyncSemaphore, Semaphore
+    from etcdpy.client.settings import SettingsArguments
     from etcdpy.client.work_queue import AsyncWorkQueue, WorkQueue
 
 T = TypeVar("T")
@@ -40,7 +41,7 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
     """All API groups on one `Caller`."""
 
     @classmethod
-    def from_env(cls, **settings: Any) -> Self:
+    def from_env(cls, **settings: Unpack[SettingsArguments]) -> Self:
         """Return a client that is configured by etcdctl's variables, such as `ETCDCTL_ENDPOINTS`.
 
         It reads the files of TLS and, with `ETCDCTL_DISCOVERY_SRV`, asks DNS before it returns.
@@ -134,16 +135,27 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
 
         return Semaphore(self, name, limit, ttl, lease)
 
-    def queue(self, name: Key, *, ttl: int = LOCK_TTL_S, lease: Lease | None = None) -> WorkQueue:
+    def queue(
+        self,
+        name: Key,
+        *,
+        ttl: int = LOCK_TTL_S,
+        lease: Lease | None = None,
+        retry_delay: float = 0,
+        max_deliveries: int | None = None,
+    ) -> WorkQueue:
         """Return the work queue with this name, shared by all clients. No request is sent yet.
 
         Args:
             ttl: seconds after which an item returns to the queue if its worker has died.
             lease: hold all items with this lease, which saves two writes for each.
+            retry_delay: seconds until an item that this worker returns is delivered again. The delay doubles
+                with each delivery, up to an hour or `retry_delay`, whichever is longer.
+            max_deliveries: an item that is not done after this many deliveries becomes a dead letter.
         """
         from etcdpy.client.work_queue import WorkQueue
 
-        return WorkQueue(self, name, ttl, lease)
+        return WorkQueue(self, name, ttl, lease, retry_delay, max_deliveries)
 
     def transact(self, body: Callable[[Transaction], T]) -> T:
         """Run a function that reads and writes keys; run it again if the keys were changed meanwhile.
@@ -166,7 +178,12 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
         raise conflict()
 
     def close(self) -> None:
-        """End all calls, watches and renewals and close the connections, also for copies of this client."""
+        """End all calls, watches and renewals and close the connections, also for copies of this client.
+
+        Those who wait for a lock, a leadership, a permit or an item get `Closed`, and their places are freed.
+        That takes at most 2 s. What is held, and all other leases, expire with their TTL.
+        """
+        run_sync(self._leave_lines())
         self._close_streams()
         self._transport.close()
 
@@ -234,16 +251,27 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
 
         return AsyncSemaphore(self, name, limit, ttl, lease)
 
-    def queue(self, name: Key, *, ttl: int = LOCK_TTL_S, lease: AsyncLease | None = None) -> AsyncWorkQueue:
+    def queue(
+        self,
+        name: Key,
+        *,
+        ttl: int = LOCK_TTL_S,
+        lease: AsyncLease | None = None,
+        retry_delay: float = 0,
+        max_deliveries: int | None = None,
+    ) -> AsyncWorkQueue:
         """Return the work queue with this name, shared by all clients. No request is sent yet.
 
         Args:
             ttl: seconds after which an item returns to the queue if its worker has died.
             lease: hold all items with this lease, which saves two writes for each.
+            retry_delay: seconds until an item that this worker returns is delivered again. The delay doubles
+                with each delivery, up to an hour or `retry_delay`, whichever is longer.
+            max_deliveries: an item that is not done after this many deliveries becomes a dead letter.
         """
         from etcdpy.client.work_queue import AsyncWorkQueue
 
-        return AsyncWorkQueue(self, name, ttl, lease)
+        return AsyncWorkQueue(self, name, ttl, lease, retry_delay, max_deliveries)
 
     async def transact(self, body: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
         """Run a function that reads and writes keys; run it again if the keys were changed meanwhile.
@@ -266,7 +294,12 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
         raise conflict()
 
     async def close(self) -> None:
-        """End all calls, watches and renewals and close the connections, also for copies of this client."""
+        """End all calls, watches and renewals and close the connections, also for copies of this client.
+
+        Those who wait for a lock, a leadership, a permit or an item get `Closed`, and their places are freed.
+        That takes at most 2 s. What is held, and all other leases, expire with their TTL.
+        """
+        await self._leave_lines()
         await self._transport.finish_shielded()
         self._close_streams()
         await self._transport.close()

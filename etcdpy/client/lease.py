@@ -120,7 +120,7 @@ class BaseLease:
         """Revoke the lease and delete its keys. Nothing happens if it is lost already."""
         await self._revoke()
 
-    async def _revoke(self) -> None:
+    async def _revoke(self, *, repeatable: bool = False) -> None:
         self._handle.is_given_up = True
         self._stream.remove(self._handle)
         error = self._stream.find_loss(self._handle)
@@ -129,7 +129,7 @@ class BaseLease:
         if isinstance(error, ForkError) or not may_exist:
             return
         try:
-            await self._client._revoke(self.id)
+            await self._client._revoke(self.id, repeatable=repeatable)
         except LeaseNotFound:
             pass  # it expired in the meantime
         self._handle.is_revoked = True
@@ -177,9 +177,9 @@ class LeaseCalls(Calls):
         """
         return await self._lease(ttl, id)
 
-    async def _lease(self, ttl: int, id: int) -> Lease | AsyncLease:
+    async def _lease(self, ttl: int, id: int, *, repeatable: bool = False) -> Lease | AsyncLease:
         granted_at = lease_stream.clock()
-        response = await self._grant(ttl, id)
+        response = await self._grant(ttl, id, repeatable=repeatable)
         if lease_stream.clock() - granted_at > response.TTL / RENEWALS_PER_TTL:
             # The call has waited for the cluster, so little of the TTL would be left by our rule.
             granted_at = lease_stream.clock()
@@ -191,12 +191,13 @@ class LeaseCalls(Calls):
         receipts, now = self._lease_stream.receipts, lease_stream.clock()
         receipts.uses += 1
         if now >= receipts.usable_until or receipts.uses % RECEIPTS_PER_LEASE == 0:
-            receipts.id = (await self._grant(RECEIPT_TTL_S, 0)).ID
+            receipts.id = (await self._grant(RECEIPT_TTL_S, 0, repeatable=True)).ID
             receipts.usable_until = now + RECEIPT_USE_S
         return receipts.id
 
-    async def _grant(self, ttl: int, id: int) -> pb.LeaseGrantResponse:
-        response = await self._send(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=checked_ttl(ttl), ID=id))
+    async def _grant(self, ttl: int, id: int, *, repeatable: bool = False) -> pb.LeaseGrantResponse:
+        request = pb.LeaseGrantRequest(TTL=checked_ttl(ttl), ID=id)
+        response = await self._send(rpcs.LEASE_GRANT, request, repeatable=repeatable)
         self._lease_stream.mark_gone(response.ID)  # an earlier lease with this id has ended, with its keys
         return response
 
@@ -217,10 +218,12 @@ class LeaseCalls(Calls):
         """Revoke a lease and delete its keys. Raises LeaseNotFound."""
         await self._revoke(lease_id(lease))
 
-    async def _revoke(self, lease: int) -> None:
+    async def _revoke(self, lease: int, *, repeatable: bool = False) -> None:
         # Another client can have our lock before the response arrives, so the lease counts as lost first.
         self._lease_stream.mark_gone(lease)
-        await self._send(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease))
+        await self._send(
+            rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease), repeatable=repeatable, writes=True
+        )
 
     @sync_or_async
     async def keep_alive_once(self, lease: SupportsLease | int) -> int:

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
     from etcdpy.client.caller import Caller
     from etcdpy.client.transport import Condition
+    from etcdpy.client.waiting_line import Claim, LineEntry
 
 RENEWALS_PER_TTL: Final = 3
 # Timers stand still while the machine is suspended, so waits for a time on `clock` are at most this long.
@@ -120,6 +121,9 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         """By lease id and prefix, the users of lock and election keys."""
         self.late_writes: dict[tuple[int, bytes], LateWrites] = {}
         """By lease id and prefix, the writes of such keys that a member may still apply."""
+        self.waiting: dict[Claim, LineEntry] = {}
+        """The claims that are not owners, until their keys are removed."""
+        self.is_closing = False
         self.receipts = ReceiptLease()
         self._sent_at: dict[int, deque[float]] = {}
         """By lease id, the send times of the renewals on this stream that have no response yet."""
@@ -246,6 +250,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         super().after_fork()
         self._leases, self._is_timer_running, self.late_writes = {}, False, {}
         self._released, self.claims = WeakValueDictionary(), WeakValueDictionary()
+        self.waiting = {}
 
     # The timer.
 

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import copy
+import math
 import os
-from typing import TYPE_CHECKING
+import time
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import compare, op, rpcs
 from etcdpy.client.errors import Conflict, EtcdError, NotHeld
 from etcdpy.client.queue_keys import Delivery, QueueKeys, QueueState, reads_of
+from etcdpy.client.queue_retries import RetryPolicy, describe_error, encode_dead_letter
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
 from etcdpy.client.unique_entry import UniqueEntry
+from etcdpy.client.waiting_line import RETRY_PAUSE_S, is_temporary
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -21,6 +25,10 @@ if TYPE_CHECKING:
     from etcdpy.client.lease import AsyncLease, Lease
     from etcdpy.client.results import KeyValue, TxnResult
     from etcdpy.client.waiting_line import Claim, LineCalls
+
+# Workers that take items out of turn pause for a random part of this after each conflict.
+CONFLICT_PAUSE_S: Final = 0.02
+_NO_RETRIES: Final = RetryPolicy()
 
 
 class BaseQueueItem(UniqueEntry):
@@ -42,6 +50,7 @@ class BaseQueueItem(UniqueEntry):
         ttl: int,
         lease: Lease | AsyncLease | None,
         spare_names: list[bytes],
+        policy: RetryPolicy = _NO_RETRIES,
     ) -> None:
         super().__init__(client, keys.base, ttl, lease)
         self.value = b""
@@ -50,6 +59,9 @@ class BaseQueueItem(UniqueEntry):
         self._keys = keys
         self._spare_names = spare_names
         self._delivery: Delivery | None = None
+        self._policy = policy
+        self._error = ""
+        self._is_done = False
         self._was_done_called = False
         self._may_be_done = False
 
@@ -82,7 +94,10 @@ class BaseQueueItem(UniqueEntry):
 
     @sync_or_async
     async def release(self) -> None:
-        """Return the item to the front of the queue. Does nothing after `done` or another `release`."""
+        """Return the item to the front of the queue. Does nothing after `done` or another `release`.
+
+        The queue's `retry_delay` and `max_deliveries` apply.
+        """
         await self._release()
 
     # Taking the item.
@@ -96,15 +111,41 @@ class BaseQueueItem(UniqueEntry):
     async def _take_turn(self, claim: Claim) -> bool:
         """Take the next item, now that this worker is the first in the line. Wait if there is none."""
         while True:
-            state = self._keys.state_from(await self._read(claim, self._keys.read_state()))
-            delivery = self._keys.find_returned(state) or await self._find_new(claim, state)
+            state, now_ns = await self._read_state(claim), time.time_ns()
+            delivery = self._keys.find_returned(state, now_ns) or await self._find_new(claim, state)
             if delivery is None:
-                if claim.seconds_left == 0 or not await self._wait_for_event(
-                    claim, self._keys.watched, state.revision + 1, lambda _: True
+                due_ns = min((end for end in state.delayed.values() if end > now_ns), default=math.inf)
+                wait_s = (due_ns - time.time_ns()) / 1e9
+                if not await self._wait_for_event(
+                    claim, self._keys.watched, state.revision + 1, lambda _: True, wait_s=wait_s
                 ):
                     return False
+            elif await self._bury_if_exhausted(claim, delivery):
+                continue
             elif await self._take(claim, delivery):
                 return True
+            elif claim.seconds_left == 0:
+                await self._transport.sleep(self._client._caller.rng.uniform(0, CONFLICT_PAUSE_S))
+
+    async def _take_out_of_turn(self, claim: Claim) -> bool:
+        """Take an item if one is ready. A timeout must mean that there is none, not that others are slow."""
+        claim.deadline = time.monotonic()
+        return await self._take_turn(claim)
+
+    async def _read_state(self, claim: Claim) -> QueueState:
+        return self._keys.state_from(await self._read(claim, self._keys.read_state()))
+
+    async def _bury_if_exhausted(self, claim: Claim, delivery: Delivery) -> bool:
+        """Make a dead letter of an item that has returned from its last delivery, as after a crash."""
+        if not self._policy.is_exhausted(delivery.count - 1):
+            return False
+        item = (await self._read(claim, op.get(self._keys.items + delivery.id))).kv
+        if item is None:
+            return False  # `_take` clears its slot
+        letter = encode_dead_letter(item.value, delivery.count - 1, "")
+        txn = op.txn(delivery.conditions, self._keys.bury(delivery, letter))
+        await self._repeat(claim, lambda: self._client._send(rpcs.TXN, txn.request, repeatable=True))
+        return True
 
     async def _find_new(self, claim: Claim, state: QueueState) -> Delivery | None:
         for search in self._keys.searches(state):
@@ -145,6 +186,7 @@ class BaseQueueItem(UniqueEntry):
             claim = self._held_claim()
             owner = await self._finish(claim, then, when)
             if owner is None or owner.create_revision != self._turn_revision:
+                self._was_lost = True
                 await self._withdraw_quietly(claim)
                 raise NotHeld(f"the item {self.id} of {self._name!r} is not held any more")
             if owner.version == 1:
@@ -156,7 +198,7 @@ class BaseQueueItem(UniqueEntry):
                 unknown.maybe_applied = True
                 raise unknown from error
             raise
-        self._may_be_done = False
+        self._may_be_done, self._is_done = False, True
         await self._withdraw_quietly(claim)
 
     async def _finish(
@@ -180,16 +222,51 @@ class BaseQueueItem(UniqueEntry):
 
         return reads_of(await self._repeat(claim, send))[0].kv
 
-    async def _leave_block(self, has_failed: bool) -> None:
+    async def _leave_block(self, error: BaseException | None) -> None:
         """Finish the item if its block has succeeded and has not tried that itself. Else return it."""
         claim = self._claim
         if claim is None:
             return
+        self._error = describe_error(error)
         try:
-            if not has_failed and not self._was_done_called and claim.pid == os.getpid():
+            if error is None and not self._was_done_called and claim.pid == os.getpid():
                 await self._done((), ())
         finally:
             await self._withdraw_quietly(claim)
+
+    # Returning it.
+
+    async def _before_removal(self, claim: Claim) -> None:
+        """Delay an item that is not done, or make it a dead letter.
+
+        If that fails, the item returns at once, and its next worker makes the dead letter.
+        """
+        assert claim.lease is not None
+        policy = self._policy
+        if self._is_done or not (policy.retry_delay or policy.is_exhausted(self.deliveries)):
+            return
+        while claim.lease.is_held:
+            try:
+                await self._record_failure(claim)
+                return
+            except EtcdError as error:
+                if not is_temporary(error):
+                    return
+            await self._transport.sleep(RETRY_PAUSE_S)
+
+    async def _record_failure(self, claim: Claim) -> None:
+        """Delay or bury the item. The same transaction gives it up, so that a second copy does nothing."""
+        assert self._delivery is not None
+        if self._policy.is_exhausted(self.deliveries):
+            letter = encode_dead_letter(self.value, self.deliveries, self._error)
+            writes = self._keys.bury(self._delivery, letter)
+        else:
+            delay_s = self._policy.delay_s(self.deliveries)
+            until_ns = time.time_ns() + int(delay_s * 1e9)
+            lease = await self._client._grant(math.ceil(delay_s), 0)
+            writes = [self._keys.delay(self._delivery, until_ns, lease.ID)]
+        writes.append(op.delete(self._keys.owner(self._delivery)))
+        await self._client._run(op.txn(self._condition_of(claim), writes))
 
     def _deletions(self, claim: Claim) -> list[op.KeyOperation[object]]:
         deletions = super()._deletions(claim)
@@ -213,7 +290,7 @@ class QueueItem(BaseQueueItem, SyncMixin):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        run_sync(self._leave_block(kind is not None))
+        run_sync(self._leave_block(error))
 
 
 class AsyncQueueItem(BaseQueueItem, AsyncMixin):
@@ -225,4 +302,4 @@ class AsyncQueueItem(BaseQueueItem, AsyncMixin):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await self._leave_block(kind is not None)
+        await self._leave_block(error)

@@ -6,10 +6,17 @@ Below `NAME.queue/` are the waiting line of the workers (see `unique_entry`) and
     cursor          an id. Every item before it is in a slot, so a search for new items begins here.
     slots/N/item    the id of an item that was delivered. Its version counts the deliveries.
     slots/N/owner   exists while a worker has that item; it is attached to the worker's lease.
+    slots/N/delay   the time, in nanoseconds since 1970, before which that item is not delivered again. It is
+                    attached to a lease that ends no earlier.
+    dead/ID         a dead letter (see `queue_retries`), in place of the item and its slot.
     added/TOKEN     the receipt of a put, which makes it safe to repeat. It expires.
 
-A slot with an item and without an owner is an item that has returned. Only the first worker in the line takes
-an item, and it leaves the line in the same transaction.
+A slot with an item and without an owner is an item that has returned. The first worker in the line takes an
+item, and leaves the line in the same transaction. The line gives the order and avoids conflicts; the
+conditions of a `Delivery` alone ensure that no two workers take one item.
+
+Releases without delays take every other key of a slot for its owner. They therefore leave a delayed item
+alone until the lease of its delay has ended, and deliver it then.
 
 A server walks over deleted keys until they are compacted. Therefore slots are reused, and no read begins
 before the cursor: taking an item costs the same after 100,000 others.
@@ -48,6 +55,8 @@ class QueueState:
     """By slot, its key `item`."""
     owned: set[bytes]
     """The slots that have an owner."""
+    delayed: dict[bytes, int]
+    """By slot, the end of its delay."""
 
 
 @dataclass(slots=True)
@@ -67,6 +76,7 @@ class QueueKeys:
         self.base = base
         self.cursor = base + b"cursor"
         self.items = base + b"items/"
+        self.dead = base + b"dead/"
         self._slots = base + b"slots/"
 
     # Producers.
@@ -100,20 +110,26 @@ class QueueKeys:
     def state_from(self, done: TxnResult) -> QueueState:
         """Return the state that `read_state` has read."""
         cursor, slots = reads_of(done)
-        state = QueueState(done.header.revision, b"", 0, {}, set())
+        state = QueueState(done.header.revision, b"", 0, {}, set(), {})
         if cursor.kv is not None:
             state.cursor, state.cursor_revision = cursor.kv.value, cursor.kv.mod_revision
         for kv in slots:
             slot, _, kind = kv.key.removeprefix(self._slots).partition(b"/")
             if kind == b"item":
                 state.delivered[slot] = kv
+            elif kind == b"delay" and kv.value.isdigit():
+                state.delayed[slot] = int(kv.value)
             else:
                 state.owned.add(slot)
         return state
 
-    def find_returned(self, state: QueueState) -> Delivery | None:
-        """Return the oldest item that was delivered and has no owner any more."""
-        returned = [(kv.value, slot, kv) for slot, kv in state.delivered.items() if slot not in state.owned]
+    def find_returned(self, state: QueueState, now_ns: int) -> Delivery | None:
+        """Return the oldest item that was delivered, has no owner any more, and is not delayed."""
+        returned = [
+            (kv.value, slot, kv)
+            for slot, kv in state.delivered.items()
+            if slot not in state.owned and state.delayed.get(slot, 0) <= now_ns
+        ]
         if not returned:
             return None
         id, slot, kv = min(returned, key=lambda one: one[0])
@@ -137,7 +153,8 @@ class QueueKeys:
         if id is None:
             return None
         slots = (b"%d" % number for number in itertools.count())
-        slot = next(one for one in slots if one not in state.delivered and one not in state.owned)
+        used = {*state.delivered, *state.owned, *state.delayed}
+        slot = next(one for one in slots if one not in used)
         # The cursor must not pass an item that was added after these reads.
         passed = KeyRange(self.items + state.cursor, self.items + id + b"\0")
         conditions = [
@@ -174,6 +191,8 @@ class QueueKeys:
         ]
         if delivery.count == 1:
             writes.append(op.put(self.cursor, delivery.id))
+        else:
+            writes.append(op.delete(self._delay(delivery)))
         reads = [op.get(owner), op.get(item), op.get(entry)]
         # An operator may have deleted an item that has returned.
         clear_slot = op.txn([*conditions, compare.missing(item)], op.delete(slot))
@@ -186,6 +205,39 @@ class QueueKeys:
             op.delete(self._slot(delivery)),
             op.put(self.owner(delivery), None, lease=None),
         ]
+
+    # Items that fail.
+
+    def delay(self, delivery: Delivery, until_ns: int, lease: int) -> op.KeyOperation[object]:
+        """Return the operation that keeps an item from being delivered before a time."""
+        return op.put(self._delay(delivery), b"%d" % until_ns, lease=lease)
+
+    def bury(self, delivery: Delivery, letter: bytes) -> list[op.KeyOperation[object]]:
+        """Return the operations that replace an item with a dead letter."""
+        return [
+            op.put(self.dead + delivery.id, letter),
+            op.delete(self.items + delivery.id),
+            op.delete(self._slot(delivery)),
+        ]
+
+    def revive(self, letter: KeyValue, value: bytes) -> op.KeyOperation[TxnResult]:
+        """Return a transaction that turns a dead letter into an item that was never delivered."""
+        id = letter.key.removeprefix(self.dead)
+        # A worker may have read the item's former slot, and would skip it unless the cursor is rewritten.
+        rewind = op.txn(
+            compare.value(self.cursor, ">", id), op.put(self.cursor, id), op.put(self.cursor, None)
+        )
+        return op.txn(
+            compare.mod_revision(letter.key, "==", letter.mod_revision),
+            [
+                op.delete(letter.key),
+                op.put(self.items + id, value),
+                op.txn(compare.exists(self.cursor), rewind),
+            ],
+        )
+
+    def _delay(self, delivery: Delivery) -> bytes:
+        return self._slots + delivery.slot + b"/delay"
 
     def _slot(self, delivery: Delivery) -> bytes:
         return self._slots + delivery.slot + b"/item"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import ssl
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypedDict
 from urllib.parse import urlsplit
 
 import grpc
@@ -185,6 +185,26 @@ class Settings:
             raise NotSent(f"{endpoint.text}: {error}", grpc.StatusCode.UNAVAILABLE) from error
         named = [] if tls.server_name else [("grpc.ssl_target_name_override", _certificate_name(shown))]
         return [*options, *named], tls.credentials(shown.encode())
+
+
+class SettingsArguments(TypedDict, total=False):
+    """The attributes of `Settings` as keyword arguments, for type checkers."""
+
+    endpoints: str | Iterable[str]
+    user: str | None
+    password: str | None
+    second_password: str | None
+    token: str | None
+    tls: Tls | None
+    timeout: float | None
+    dial_timeout: float
+    keepalive_time: float
+    keepalive_timeout: float
+    keepalive_without_calls: bool
+    require_leader: bool
+    max_message_bytes: int
+    max_request_bytes: int
+    follow_members: float | None
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,15 +5,15 @@ request, sleep, wait for a condition. With asyncio these functions suspend. In t
 block the calling thread and return, so the coroutine never suspends and `run_sync` runs it to its end in one
 step. A synchronous call needs no event loop, no second thread and no generated code.
 
-The decorators are descriptors that choose by the class of the instance. Type checkers see the blocking
-signature on a `SyncMixin` and the awaitable one on an `AsyncMixin`.
+Each decorator holds both functions. A class that derives from `SyncMixin` or `AsyncMixin` gets one of them as
+an ordinary method, so that `inspect` and `unittest.mock` see what it is. Type checkers read `__get__`.
 """
 
 from __future__ import annotations
 
 import functools
+import inspect
 from collections.abc import Coroutine
-from types import MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 if TYPE_CHECKING:
@@ -36,16 +36,46 @@ SyncT = TypeVar("SyncT")
 AsyncT = TypeVar("AsyncT", bound=_AsyncContextManager)
 
 
+class _TwoFunctions:
+    """The blocking and the awaitable form of a method."""
+
+    def __init__(self, blocking: Callable[..., Any], awaitable: Callable[..., Any]) -> None:
+        self.blocking = blocking
+        self.awaitable = awaitable
+
+
+def _install_methods(cls: type, choose: Callable[[_TwoFunctions], object]) -> None:
+    for name in dir(cls):
+        if isinstance(found := inspect.getattr_static(cls, name, None), _TwoFunctions):
+            setattr(cls, name, choose(found))
+
+
+def _wrap_result(function: Callable[..., Any], wrap: Callable[[Any], object]) -> Callable[..., Any]:
+    @functools.wraps(function)
+    def method(*args: Any, **kwargs: Any) -> object:
+        return wrap(function(*args, **kwargs))
+
+    return method
+
+
 class SyncMixin:
     """Marks a class whose decorated methods block."""
 
     __slots__ = ()
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        _install_methods(cls, lambda method: method.blocking)
 
 
 class AsyncMixin:
     """Marks a class whose decorated methods are awaited."""
 
     __slots__ = ()
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        _install_methods(cls, lambda method: method.awaitable)
 
 
 def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
@@ -73,48 +103,38 @@ def iterate_sync(iterator: AsyncIterator[T]) -> Iterator[T]:
             run_sync(close())
 
 
-class sync_or_async(Generic[S, P, T]):  # noqa: N801 - it is used as a decorator
+class sync_or_async(_TwoFunctions, Generic[S, P, T]):  # noqa: N801 - it is used as a decorator
     """Decorator for a coroutine method: awaited on an `AsyncMixin`, blocking on a `SyncMixin`."""
 
     def __init__(self, function: Callable[Concatenate[S, P], Coroutine[Any, Any, T]]) -> None:
-        self._function = function
-        self._blocking = functools.wraps(function)(
-            lambda *args, **kwargs: run_sync(function(*args, **kwargs))
-        )
-        functools.update_wrapper(cast("Any", self), function)
+        super().__init__(_wrap_result(function, run_sync), function)
 
-    @overload
-    def __get__(self, instance: None, owner: type) -> sync_or_async[S, P, T]: ...
-    @overload
-    def __get__(self, instance: SyncMixin, owner: type) -> Callable[P, T]: ...
-    @overload
-    def __get__(self, instance: AsyncMixin, owner: type) -> Callable[P, Coroutine[Any, Any, T]]: ...
-    def __get__(self, instance: Any, owner: type) -> Any:
-        if instance is None:
-            return self
-        return MethodType(self._function if isinstance(instance, AsyncMixin) else self._blocking, instance)
+    if TYPE_CHECKING:
+
+        @overload
+        def __get__(self, instance: None, owner: type) -> Callable[..., Any]: ...
+        @overload
+        def __get__(self, instance: SyncMixin, owner: type) -> Callable[P, T]: ...
+        @overload
+        def __get__(self, instance: AsyncMixin, owner: type) -> Callable[P, Coroutine[Any, Any, T]]: ...
+        def __get__(self, instance: Any, owner: type) -> Any: ...
 
 
-class sync_or_async_iterator(Generic[S, P, T]):  # noqa: N801 - it is used as a decorator
+class sync_or_async_iterator(_TwoFunctions, Generic[S, P, T]):  # noqa: N801 - it is used as a decorator
     """Decorator for an asynchronous generator method: a plain iterator on a `SyncMixin`."""
 
     def __init__(self, function: Callable[Concatenate[S, P], AsyncIterator[T]]) -> None:
-        self._function = function
-        self._blocking = functools.wraps(function)(
-            lambda *args, **kwargs: iterate_sync(function(*args, **kwargs))
-        )
-        functools.update_wrapper(cast("Any", self), function)
+        super().__init__(_wrap_result(function, iterate_sync), function)
 
-    @overload
-    def __get__(self, instance: None, owner: type) -> sync_or_async_iterator[S, P, T]: ...
-    @overload
-    def __get__(self, instance: SyncMixin, owner: type) -> Callable[P, Iterator[T]]: ...
-    @overload
-    def __get__(self, instance: AsyncMixin, owner: type) -> Callable[P, AsyncIterator[T]]: ...
-    def __get__(self, instance: Any, owner: type) -> Any:
-        if instance is None:
-            return self
-        return MethodType(self._function if isinstance(instance, AsyncMixin) else self._blocking, instance)
+    if TYPE_CHECKING:
+
+        @overload
+        def __get__(self, instance: None, owner: type) -> Callable[..., Any]: ...
+        @overload
+        def __get__(self, instance: SyncMixin, owner: type) -> Callable[P, Iterator[T]]: ...
+        @overload
+        def __get__(self, instance: AsyncMixin, owner: type) -> Callable[P, AsyncIterator[T]]: ...
+        def __get__(self, instance: Any, owner: type) -> Any: ...
 
 
 class sync_or_async_resource(Generic[SyncT, AsyncT]):  # noqa: N801 - it is used as a decorator
@@ -139,28 +159,21 @@ class sync_or_async_resource(Generic[SyncT, AsyncT]):  # noqa: N801 - it is used
         return _ResourceMethod(function)
 
 
-class _ResourceMethod(Generic[P, SyncT, AsyncT]):
+class _ResourceMethod(_TwoFunctions, Generic[P, SyncT, AsyncT]):
     """The method that `sync_or_async_resource` returns."""
 
     def __init__(self, function: Callable[..., Coroutine[Any, Any, Any]]) -> None:
-        self._blocking = functools.wraps(function)(
-            lambda *args, **kwargs: run_sync(function(*args, **kwargs))
-        )
-        self._awaitable = functools.wraps(function)(
-            lambda *args, **kwargs: PendingResource(function(*args, **kwargs))
-        )
-        functools.update_wrapper(cast("Any", self), function)
+        super().__init__(_wrap_result(function, run_sync), _wrap_result(function, PendingResource))
 
-    @overload
-    def __get__(self, instance: None, owner: type) -> _ResourceMethod[P, SyncT, AsyncT]: ...
-    @overload
-    def __get__(self, instance: SyncMixin, owner: type) -> Callable[P, SyncT]: ...
-    @overload
-    def __get__(self, instance: AsyncMixin, owner: type) -> Callable[P, PendingResource[AsyncT]]: ...
-    def __get__(self, instance: Any, owner: type) -> Any:
-        if instance is None:
-            return self
-        return MethodType(self._awaitable if isinstance(instance, AsyncMixin) else self._blocking, instance)
+    if TYPE_CHECKING:
+
+        @overload
+        def __get__(self, instance: None, owner: type) -> Callable[..., Any]: ...
+        @overload
+        def __get__(self, instance: SyncMixin, owner: type) -> Callable[P, SyncT]: ...
+        @overload
+        def __get__(self, instance: AsyncMixin, owner: type) -> Callable[P, PendingResource[AsyncT]]: ...
+        def __get__(self, instance: Any, owner: type) -> Any: ...
 
 
 class PendingResource(Coroutine[Any, Any, AsyncT], Generic[AsyncT]):

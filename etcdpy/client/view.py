@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import sys
 import threading
-from collections.abc import Mapping
+from collections.abc import KeysView, Mapping
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from etcdpy.client.arguments import checked_timeout
@@ -14,9 +14,10 @@ from etcdpy.client.sync_async import AsyncMixin, SyncMixin, sync_or_async
 from etcdpy.client.view_arguments import check_function, check_keys
 from etcdpy.client.view_changes import AsyncChanges, Changes
 from etcdpy.client.view_follower import Follower
+from etcdpy.client.view_snapshot import K
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, ItemsView, Iterator, KeysView, ValuesView
+    from collections.abc import Callable, ItemsView, Iterator, ValuesView
     from typing import Self
 
     from etcdpy.client.base import Calls
@@ -28,37 +29,63 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 D = TypeVar("D")
+_Copies = dict[object, tuple["ViewSnapshot[Any, Any]", list[Any]]]
+"""By call site, the copies in progress: the snapshot, and the remaining keys in reverse order."""
 
 
-class _LastKeysCall(threading.local):
-    """Where this thread has called `keys`, and on which snapshot.
+class _CopyableKeys(KeysView[K]):
+    """The keys of a snapshot, which let a copy of the view read all its values from that snapshot.
 
-    `dict(view)` and `{**view}` call `keys` and then look up each key, all within one instruction of their
-    caller. Look-ups from that instruction use the same snapshot, so that the copy has one revision.
+    `dict(view)` and `{**view}` call `keys`, iterate over the result and look up each key. A program that does
+    the same by itself must get current values. Only the call site tells them apart: a copy does all of it
+    within one instruction of its caller.
     """
 
-    found: tuple[object, ViewSnapshot[Any]] | None = None
+    __slots__ = ("_copies", "_site", "_snapshot")
+
+    def __init__(self, snapshot: ViewSnapshot[Any, K], site: object, copies: _Copies) -> None:
+        super().__init__(snapshot)
+        self._snapshot, self._site, self._copies = snapshot, site, copies
+
+    def __iter__(self) -> Iterator[K]:
+        if self._snapshot and self._site == _call_site():
+            self._copies[self._site] = (self._snapshot, list(self._snapshot)[::-1])
+        return iter(self._snapshot)
 
 
-class BaseView(Mapping[Any, T], Generic[T]):
+class BaseView(Mapping[Any, T], Generic[T, K]):
     """Common part of `View` and `AsyncView`. Reads are local, and any thread may make them.
 
-    Each read, iteration or copy sees one revision; `snapshot` serves several reads. Keys are bytes, and text
-    is accepted for look-ups. Decoded values are shared between all readers, so do not change them.
+    Each read, iteration or copy sees one revision; `snapshot` serves several reads. Look-ups accept bytes
+    and text. Decoded values are shared between all readers, so do not change them.
     """
 
-    def __init__(self, client: Calls, keys: Keys, decode: Callable[[bytes], T] | None) -> None:
+    def __init__(
+        self,
+        client: Calls,
+        keys: Keys,
+        decode: Callable[[bytes], T] | None,
+        keep_last_good: bool = False,
+        text_keys: bool = False,
+    ) -> None:
         check_keys(keys)
         if decode is not None:
             check_function("decode", decode, "the stored bytes")
         if inspect.iscoroutinefunction(decode):
             raise TypeError("`decode` is not awaited, so it cannot be a coroutine function")
-        self._follower = Follower(client._caller, keys, decode, is_async=isinstance(self, AsyncMixin))
+        self._follower = Follower(
+            client._caller,
+            keys,
+            decode,
+            is_async=isinstance(self, AsyncMixin),
+            keep_last_good=keep_last_good,
+            text_keys=text_keys,
+        )
         timeout = client._timeout
         self._timeout = client._caller.settings.timeout if isinstance(timeout, Default) else timeout
-        self._last_keys_call = _LastKeysCall()
+        self._copies: _Copies = {}
 
-    def snapshot(self) -> ViewSnapshot[T]:
+    def snapshot(self) -> ViewSnapshot[T, K]:
         """Return the current contents as a mapping that never changes. Nothing is copied."""
         self._follower.resume_if_forked()
         return self._follower.snapshot
@@ -69,8 +96,8 @@ class BaseView(Mapping[Any, T], Generic[T]):
         return self.snapshot().revision
 
     @property
-    def errors(self) -> dict[bytes, Exception]:
-        """The keys that are missing from the view because `decode` has failed, each with its exception."""
+    def errors(self) -> dict[K, Exception]:
+        """The keys for whose stored values `decode` has failed, each with its exception."""
         return self.snapshot().errors
 
     @property
@@ -114,35 +141,36 @@ class BaseView(Mapping[Any, T], Generic[T]):
     @overload
     def get(self, key: Key, /, default: D) -> T | D: ...
     def get(self, key: Key, /, default: object = None) -> object:
-        """Return the value of a key, or `default` if it does not exist or cannot be decoded."""
+        """Return the value of a key, or `default` if the view has none."""
         return self.snapshot().get(key, default)
 
-    def keys(self) -> KeysView[bytes]:
+    def keys(self) -> KeysView[K]:
         """Return the keys of the current revision, in order."""
-        snapshot = self.snapshot()
-        self._last_keys_call.found = (_call_site(), snapshot)
-        return snapshot.keys()
+        return _CopyableKeys(self.snapshot(), _call_site(), self._copies)
 
     def values(self) -> ValuesView[T]:
         """Return the values of the current revision, in key order."""
         return self.snapshot().values()
 
-    def items(self) -> ItemsView[bytes, T]:
+    def items(self) -> ItemsView[K, T]:
         """Return the keys and values of the current revision, in key order."""
         return self.snapshot().items()
 
     def __getitem__(self, key: Key) -> T:
-        if (found := self._last_keys_call.found) is not None:
-            if found[0] == _call_site():
-                value: T = found[1][key]
+        if self._copies and (found := self._copies.get(site := _call_site())) is not None:
+            snapshot, remaining = found
+            is_next = remaining.pop() is key
+            if not (is_next and remaining):
+                del self._copies[site]
+            if is_next:
+                value: T = snapshot[key]
                 return value
-            self._last_keys_call.found = None
         return self.snapshot()[key]
 
     def __contains__(self, key: object) -> bool:
         return key in self.snapshot()
 
-    def __iter__(self) -> Iterator[bytes]:
+    def __iter__(self) -> Iterator[K]:
         return iter(self.snapshot())
 
     def __len__(self) -> int:
@@ -162,17 +190,17 @@ class BaseView(Mapping[Any, T], Generic[T]):
         return self._timeout if isinstance(timeout, Default) else checked_timeout(timeout)
 
     def _start_callback(
-        self, reader: BaseChanges[T], callback: Callable[[ChangeSet[T]], object]
+        self, reader: BaseChanges[T, K], callback: Callable[[ChangeSet[T, K]], object]
     ) -> Callable[[], None]:
         check_function("callback", callback, "the change set")
         self._follower.start_callback(reader, callback)
         return reader._close
 
 
-class View(BaseView[T], SyncMixin):
+class View(BaseView[T, K], SyncMixin):
     """A read-only mapping that follows the cluster. Leaving its `with` block closes it."""
 
-    def changes(self, *, initial: bool = False) -> Changes[T]:
+    def changes(self, *, initial: bool = False) -> Changes[T, K]:
         """Return an iterator over all changes from now on, as change sets.
 
         Args:
@@ -182,7 +210,7 @@ class View(BaseView[T], SyncMixin):
         return Changes(self._follower, initial=initial)
 
     def on_change(
-        self, callback: Callable[[ChangeSet[T]], object], *, initial: bool = False
+        self, callback: Callable[[ChangeSet[T, K]], object], *, initial: bool = False
     ) -> Callable[[], None]:
         """Call a function with each change set from now on, and return a function that ends these calls.
 
@@ -206,10 +234,10 @@ class View(BaseView[T], SyncMixin):
         self.close()
 
 
-class AsyncView(BaseView[T], AsyncMixin):
+class AsyncView(BaseView[T, K], AsyncMixin):
     """A read-only mapping that follows the cluster. Leaving its `async with` block closes it."""
 
-    def changes(self, *, initial: bool = False) -> AsyncChanges[T]:
+    def changes(self, *, initial: bool = False) -> AsyncChanges[T, K]:
         """Return an asynchronous iterator over all changes from now on, as change sets.
 
         Args:
@@ -218,7 +246,7 @@ class AsyncView(BaseView[T], AsyncMixin):
         return AsyncChanges(self._follower, initial=initial)
 
     def on_change(
-        self, callback: Callable[[ChangeSet[T]], object], *, initial: bool = False
+        self, callback: Callable[[ChangeSet[T, K]], object], *, initial: bool = False
     ) -> Callable[[], None]:
         """Call a function with each change set from now on, and return a function that ends these calls.
 
@@ -244,4 +272,4 @@ class AsyncView(BaseView[T], AsyncMixin):
 def _call_site() -> object:
     """Return what identifies the instruction that has called our caller."""
     frame = sys._getframe(1).f_back
-    return None if frame is None else (id(frame), frame.f_code, frame.f_lasti)
+    return threading.get_ident() if frame is None else (id(frame), frame.f_code, frame.f_lasti)

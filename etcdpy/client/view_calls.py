@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
 
 from etcdpy.client.lease import LeaseCalls
 from etcdpy.client.sync_async import PendingResource, run_sync
@@ -22,16 +22,52 @@ class SyncViewCalls(LeaseCalls):
     """Views and service discovery for `Client`."""
 
     @overload
-    def view(self, keys: Keys, *, decode: None = None) -> View[bytes]: ...
+    def view(
+        self,
+        keys: Keys,
+        *,
+        decode: None = None,
+        keep_last_good: bool = False,
+        text_keys: Literal[False] = False,
+    ) -> View[bytes]: ...
     @overload
-    def view(self, keys: Keys, *, decode: Callable[[bytes], T]) -> View[T]: ...
-    def view(self, keys: Keys, *, decode: Callable[[bytes], Any] | None = None) -> View[Any]:
+    def view(
+        self, keys: Keys, *, decode: None = None, keep_last_good: bool = False, text_keys: Literal[True]
+    ) -> View[bytes, str]: ...
+    @overload
+    def view(
+        self,
+        keys: Keys,
+        *,
+        decode: Callable[[bytes], T],
+        keep_last_good: bool = False,
+        text_keys: Literal[False] = False,
+    ) -> View[T]: ...
+    @overload
+    def view(
+        self,
+        keys: Keys,
+        *,
+        decode: Callable[[bytes], T],
+        keep_last_good: bool = False,
+        text_keys: Literal[True],
+    ) -> View[T, str]: ...
+    def view(
+        self,
+        keys: Keys,
+        *,
+        decode: Callable[[bytes], Any] | None = None,
+        keep_last_good: bool = False,
+        text_keys: bool = False,
+    ) -> View[Any, Any]:
         """Load a range of keys, and return a read-only mapping that follows the cluster until it is closed.
 
         Args:
             keys: the result of `prefix`, `between` or `from_key`, or a single key.
             decode: turns each stored value into what the view returns, such as `json.loads`. If it raises an
                 exception, that key is missing from the view and is listed in `errors`.
+            keep_last_good: such a key keeps the value that this view had for it, and is still in `errors`.
+            text_keys: return keys as `str`. Bytes that are not UTF-8 become surrogates, as in file names.
 
         Raises:
             PermissionDenied: the user may not read the whole range.
@@ -39,7 +75,7 @@ class SyncViewCalls(LeaseCalls):
         """
         from etcdpy.client.view import View
 
-        return run_sync(View(self, keys, decode)._open())
+        return run_sync(View(self, keys, decode, keep_last_good, text_keys)._open())
 
     def discover(self, service: Key) -> Service:
         """Return a view of the instances of a service, also of those that Go programs have registered.
@@ -82,16 +118,48 @@ class AsyncViewCalls(LeaseCalls):
     """Views and service discovery for `AsyncClient`. Await each result, or enter it with `async with`."""
 
     @overload
-    def view(self, keys: Keys, *, decode: None = None) -> PendingResource[AsyncView[bytes]]: ...
-    @overload
-    def view(self, keys: Keys, *, decode: Callable[[bytes], T]) -> PendingResource[AsyncView[T]]: ...
     def view(
-        self, keys: Keys, *, decode: Callable[[bytes], Any] | None = None
-    ) -> PendingResource[AsyncView[Any]]:
+        self,
+        keys: Keys,
+        *,
+        decode: None = None,
+        keep_last_good: bool = False,
+        text_keys: Literal[False] = False,
+    ) -> PendingResource[AsyncView[bytes]]: ...
+    @overload
+    def view(
+        self, keys: Keys, *, decode: None = None, keep_last_good: bool = False, text_keys: Literal[True]
+    ) -> PendingResource[AsyncView[bytes, str]]: ...
+    @overload
+    def view(
+        self,
+        keys: Keys,
+        *,
+        decode: Callable[[bytes], T],
+        keep_last_good: bool = False,
+        text_keys: Literal[False] = False,
+    ) -> PendingResource[AsyncView[T]]: ...
+    @overload
+    def view(
+        self,
+        keys: Keys,
+        *,
+        decode: Callable[[bytes], T],
+        keep_last_good: bool = False,
+        text_keys: Literal[True],
+    ) -> PendingResource[AsyncView[T, str]]: ...
+    def view(
+        self,
+        keys: Keys,
+        *,
+        decode: Callable[[bytes], Any] | None = None,
+        keep_last_good: bool = False,
+        text_keys: bool = False,
+    ) -> PendingResource[AsyncView[Any, Any]]:
         """Load a range of keys, and return a mapping that follows the cluster; see `Client.view`."""
         from etcdpy.client.view import AsyncView
 
-        return PendingResource(AsyncView(self, keys, decode)._open())
+        return PendingResource(AsyncView(self, keys, decode, keep_last_good, text_keys)._open())
 
     def discover(self, service: Key) -> PendingResource[AsyncService]:
         """Return a view of the instances of a service; see `Client.discover`."""

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypeVar
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.errors import Closed
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
-from etcdpy.client.view_snapshot import differences, snapshot_of
+from etcdpy.client.view_snapshot import K, differences, snapshot_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -33,19 +33,20 @@ _CHANGE_OVERHEAD_BYTES: Final = 500
 
 
 @dataclass(slots=True)
-class Change(Generic[T]):
+class Change(Generic[T, K]):
     """One change of one key of a view.
 
     Attributes:
-        type: "invalid" means that the new value cannot be decoded. The key is then missing from the view.
-        value: the new value; None unless the type is "put".
+        type: "invalid" means that the new value cannot be decoded. The key is then missing from the view,
+            unless the view keeps its last good value.
+        value: the value that the view has now; None if it has none.
         previous: the value that the view had before; None if it had none.
         revision: of the write. For a deletion that the view has not seen itself, that of the change set.
         error: for "invalid", the exception that `decode` has raised.
     """
 
     type: Literal["put", "delete", "invalid"]
-    key: bytes
+    key: K
     value: T | None
     previous: T | None
     revision: int
@@ -53,7 +54,7 @@ class Change(Generic[T]):
 
 
 @dataclass(slots=True)
-class ChangeSet(Generic[T]):
+class ChangeSet(Generic[T, K]):
     """All changes since the previous change set: one or more whole transactions. Iterating yields them.
 
     Attributes:
@@ -61,19 +62,19 @@ class ChangeSet(Generic[T]):
         snapshot: the contents of the view after these changes.
     """
 
-    changes: list[Change[T]]
-    snapshot: ViewSnapshot[T]
+    changes: list[Change[T, K]]
+    snapshot: ViewSnapshot[T, K]
 
     @property
     def revision(self) -> int:
         """The revision of `snapshot`. It is lower than before if the cluster was restored from a backup."""
         return self.snapshot.revision
 
-    def __iter__(self) -> Iterator[Change[T]]:
+    def __iter__(self) -> Iterator[Change[T, K]]:
         return iter(self.changes)
 
 
-class BaseChanges(Generic[T]):
+class BaseChanges(Generic[T, K]):
     """Common part of `Changes` and `AsyncChanges`."""
 
     def __init__(self, follower: Follower, *, initial: bool) -> None:
@@ -81,14 +82,14 @@ class BaseChanges(Generic[T]):
         self._is_closed = False
         with follower.lock:
             follower.check_open()
-            self._seen: ViewSnapshot[T] = snapshot_of(0, {}) if initial else follower.snapshot
+            self._seen: ViewSnapshot[T, K] = snapshot_of(0, {}) if initial else follower.snapshot
             self._backlog: list[Transition] | None = None if initial else []
             """What has changed since `_seen`; None if that has to be found by comparing the snapshots."""
             self._backlog_bytes = 0
             follower.readers.add(self)
 
     @sync_or_async
-    async def next(self, timeout: float | None = None) -> ChangeSet[T]:
+    async def next(self, timeout: float | None = None) -> ChangeSet[T, K]:
         """Wait for changes, and return all that were not returned yet.
 
         Raises:
@@ -105,7 +106,7 @@ class BaseChanges(Generic[T]):
         else:
             self._backlog += transitions
 
-    async def _next(self, timeout: float | None) -> ChangeSet[T]:
+    async def _next(self, timeout: float | None) -> ChangeSet[T, K]:
         follower = self._follower
         follower.resume_if_forked()
         deadline = None if timeout is None else time.monotonic() + timeout
@@ -116,7 +117,7 @@ class BaseChanges(Generic[T]):
                 raise TimeoutError(f"no change of {follower.keys!r} in {timeout} s")
         return found
 
-    async def _next_or_none(self) -> ChangeSet[T] | None:
+    async def _next_or_none(self) -> ChangeSet[T, K] | None:
         """Return the next change set, None after the user has closed this iterator or its view."""
         try:
             return await self._next(None)
@@ -128,7 +129,7 @@ class BaseChanges(Generic[T]):
     def _is_ready(self) -> bool:
         return self._backlog != [] or self._is_closed or self._follower.has_ended
 
-    def _take(self) -> ChangeSet[T] | None:
+    def _take(self) -> ChangeSet[T, K] | None:
         with self._follower.lock:
             if self._is_closed:
                 raise Closed("the iterator of changes is closed")
@@ -146,7 +147,7 @@ class BaseChanges(Generic[T]):
             self._follower.callbacks.pop(self, None)
             self._follower.changed.notify()
 
-    async def _run_callback(self, callback: Callable[[ChangeSet[T]], object]) -> None:
+    async def _run_callback(self, callback: Callable[[ChangeSet[T, K]], object]) -> None:
         """Pass each change set to a callback, until this iterator or the view has ended."""
         while not self._follower.has_ended:
             try:
@@ -163,7 +164,7 @@ class BaseChanges(Generic[T]):
                 logging.getLogger("etcdpy.client").exception("exception in callback %r", callback)
 
 
-class Changes(BaseChanges[T], SyncMixin):
+class Changes(BaseChanges[T, K], SyncMixin):
     """An iterator over the change sets of a view. Closing it or the view, from any thread, ends it."""
 
     def close(self) -> None:
@@ -173,7 +174,7 @@ class Changes(BaseChanges[T], SyncMixin):
     def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> ChangeSet[T]:
+    def __next__(self) -> ChangeSet[T, K]:
         found = run_sync(self._next_or_none())
         if found is None:
             raise StopIteration
@@ -186,7 +187,7 @@ class Changes(BaseChanges[T], SyncMixin):
         self._close()
 
 
-class AsyncChanges(BaseChanges[T], AsyncMixin):
+class AsyncChanges(BaseChanges[T, K], AsyncMixin):
     """An asynchronous iterator over the change sets of a view. Closing it or the view ends it."""
 
     async def close(self) -> None:
@@ -196,7 +197,7 @@ class AsyncChanges(BaseChanges[T], AsyncMixin):
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> ChangeSet[T]:
+    async def __anext__(self) -> ChangeSet[T, K]:
         found = await self._next_or_none()
         if found is None:
             raise StopAsyncIteration
@@ -215,10 +216,10 @@ def backlog_bytes(transitions: list[Transition]) -> int:
     return old_bytes + _CHANGE_OVERHEAD_BYTES * len(transitions)
 
 
-def _change(old: Entry | None, new: Entry | None, revision: int) -> Change[Any]:
+def _change(old: Entry | None, new: Entry | None, revision: int) -> Change[Any, Any]:
     previous = None if old is None else old.value
     if new is None:
         assert old is not None, "a transition has an entry on one side at least"
-        return Change("delete", old.key, None, previous, revision)
+        return Change("delete", old.name, None, previous, revision)
     kind: Literal["put", "invalid"] = "put" if new.error is None else "invalid"
-    return Change(kind, new.key, new.value, previous, revision, new.error)
+    return Change(kind, new.name, new.value, previous, revision, new.error)

@@ -64,17 +64,26 @@ class Follower:
     """
 
     def __init__(
-        self, caller: Caller, keys: Keys, decode: Callable[[bytes], object] | None, *, is_async: bool
+        self,
+        caller: Caller,
+        keys: Keys,
+        decode: Callable[[bytes], object] | None,
+        *,
+        is_async: bool,
+        keep_last_good: bool = False,
+        text_keys: bool = False,
     ) -> None:
         self.keys = keys
-        self.snapshot: ViewSnapshot[Any] = snapshot_of(0, {})
+        self.snapshot: ViewSnapshot[Any, Any] = snapshot_of(0, {})
         self.error: EtcdError | None = None
         self.has_ended = False
         self.is_closed_by_user = False
-        self.readers: WeakSet[BaseChanges[Any]] = WeakSet()
-        self.callbacks: dict[BaseChanges[Any], Callable[[ChangeSet[Any]], object]] = {}
+        self.readers: WeakSet[BaseChanges[Any, Any]] = WeakSet()
+        self.callbacks: dict[BaseChanges[Any, Any], Callable[[ChangeSet[Any, Any]], object]] = {}
         self._caller = caller
         self._decode = decode
+        self._keep_last_good = keep_last_good
+        self._text_keys = text_keys
         self._is_async = is_async
         self._lock = caller.transport.new_lock()
         self.changed = caller.transport.new_condition(self._lock)
@@ -148,7 +157,9 @@ class Follower:
                 if revision in self._awaited:  # not after a fork
                     self._awaited.remove(revision)
 
-    def start_callback(self, reader: BaseChanges[Any], callback: Callable[[ChangeSet[Any]], object]) -> None:
+    def start_callback(
+        self, reader: BaseChanges[Any, Any], callback: Callable[[ChangeSet[Any, Any]], object]
+    ) -> None:
         """Run a callback for each change set of a reader, in a thread or task of its own."""
         self.callbacks[reader] = callback
         self._caller.transport.run_in_background(reader._run_callback(callback), "view-callback")
@@ -270,7 +281,7 @@ class Follower:
                 for kv in kvs[start : start + KEYS_PER_TURN]:
                     entry = old.get(kv.key) if old else None
                     if entry is None or entry.stored != kv.SerializeToString():
-                        entry = self._new_entry(kv)
+                        entry = self._new_entry(kv, old.get)
                     entries[entry.key] = entry
                 self._count_load_step()
                 await self._caller.transport.sleep(0)
@@ -296,6 +307,7 @@ class Follower:
                     await self._caller.transport.sleep(BUSY_PAUSE_S)
             if time.monotonic() >= check_at:
                 await session.check_member()
+                await session.check_silence(lambda: len(self.snapshot._entries()))
                 check_at = time.monotonic() + session.check_interval_s
 
     def _is_behind(self, limit: float = math.inf) -> bool:
@@ -328,27 +340,38 @@ class Follower:
         if revision <= known:
             return
         writes: list[tuple[bytes, Entry | None, int]] = []
+        written: dict[bytes, Entry | None] = {}
+
+        def find(key: bytes) -> Entry | None:
+            return written[key] if key in written else self.snapshot._find(key)
+
         for batch in batches:
             for event in batch.events:
                 kv = event.kv
                 if kv.mod_revision > known:
-                    entry = None if event.type == kv_pb2.Event.DELETE else self._new_entry(kv)
+                    entry = None if event.type == kv_pb2.Event.DELETE else self._new_entry(kv, find)
+                    written[kv.key] = entry
                     writes.append((kv.key, entry, kv.mod_revision))
                     if len(writes) % KEYS_PER_TURN == 0:
                         await self._caller.transport.sleep(0)
         self._publish(*next_snapshot(self.snapshot, revision, writes))
 
-    def _new_entry(self, kv: kv_pb2.KeyValue) -> Entry:
-        entry = Entry(kv.key, kv.mod_revision, kv.SerializeToString(), None)
+    def _new_entry(self, kv: kv_pb2.KeyValue, find_previous: Callable[[bytes], Entry | None]) -> Entry:
+        key = kv.key
+        name = key.decode("utf-8", "surrogateescape") if self._text_keys else key
+        entry = Entry(key, name, kv.mod_revision, kv.SerializeToString())
         try:
             entry.value = kv.value if self._decode is None else self._decode(kv.value)
+            entry.has_value = True
         except Exception as error:  # noqa: BLE001 - the user's function; the error is reported with the key
             # The traceback would keep the frames of this class alive, and all that they refer to.
             entry.error = error.with_traceback(None)
             self._undecodable.append(entry)
+            if self._keep_last_good and (previous := find_previous(key)) is not None:
+                entry.value, entry.has_value = previous.value, previous.has_value
         return entry
 
-    def _publish(self, snapshot: ViewSnapshot[Any], transitions: list[Transition] | None) -> None:
+    def _publish(self, snapshot: ViewSnapshot[Any, Any], transitions: list[Transition] | None) -> None:
         """Make a snapshot the current one. Without `transitions`, readers compare it with their last."""
         if self._undecodable:
             first, others = self._undecodable[0], len(self._undecodable) - 1

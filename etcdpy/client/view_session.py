@@ -50,6 +50,10 @@ _ORDERED_PROGRESS_SINCE: Final = {(3, 4): 31, (3, 5): 13}
 _CHECK_INTERVAL_S_MIN: Final = 0.05
 # Events that are older than this end the session. A new list is quicker than a backlog that keeps growing.
 LAG_S_MAX: Final = 2.0
+# A comparison with the store makes the member read all keys of the view. The pause before the next one is a
+# multiple of its duration, up to a limit.
+COMPARISON_PAUSE_FACTOR: Final = 50
+COMPARISON_PAUSE_S_MAX: Final = 60.0
 
 
 class ViewStream(WatchStream):
@@ -100,6 +104,11 @@ class Session:
         """A revision that the cluster has reported, and the time by which its events are due."""
         self._is_before_due = False
         """Whether the last events were older than that revision."""
+        self._changed_revision = 0
+        """The revision of the list or of the last event. Progress notifications do not count."""
+        self._has_new_events = False
+        self._compared_revision = 0
+        self._compare_at = 0.0
         self._watch = stream.add(
             pb.WatchCreateRequest(key=self._key, range_end=self._range_end, fragment=True)
         )
@@ -127,6 +136,7 @@ class Session:
         self._check_alive()
         self._check_revision(pages[0].header.revision)
         self._due, self._is_before_due = (0, math.inf), False
+        self._changed_revision = self._compared_revision = pages[0].header.revision
         return pages
 
     async def next_batches(self, timeout: float) -> list[ReceivedBatch]:
@@ -139,6 +149,9 @@ class Session:
         with self.stream.lock:
             while (batch := self.stream.pop_batch(watch)) is not None:
                 batches.append(batch)
+                if batch.events:
+                    self._changed_revision = max(self._changed_revision, batch.revision)
+                    self._has_new_events = True
         if batches:
             self._check_lag(batches[-1])
             self._newest.revision = max(self._newest.revision, batches[-1].revision)
@@ -175,6 +188,33 @@ class Session:
         if not self._is_before_due:
             self._due = (header.revision, time.monotonic() + LAG_S_MAX)
         return header.revision
+
+    async def check_silence(self, count_keys: Callable[[], int]) -> None:
+        """Raise an error if keys have changed and the watch delivers nothing. Call it after `check_member`.
+
+        Args:
+            count_keys: returns the number of keys after all batches that `next_batches` has returned.
+        """
+        is_silent, self._has_new_events = not self._has_new_events, False
+        began = time.monotonic()
+        if not is_silent or self._newest.revision <= self._compared_revision or began < self._compare_at:
+            return
+        # A write has a later revision. Deletions alone lower the count, which ignores filter and limit.
+        request = pb.RangeRequest(key=self._key, range_end=self._range_end, keys_only=True, limit=1)
+        request.min_mod_revision = self._changed_revision + 1
+        endpoint, watch = self.stream.endpoint.text, self._watch
+        found = await self._caller.call(
+            rpcs.RANGE, request, timeout=COMPARISON_PAUSE_S_MAX, endpoint=endpoint
+        )
+        pause_s = min((time.monotonic() - began) * COMPARISON_PAUSE_FACTOR, COMPARISON_PAUSE_S_MAX)
+        self._compare_at = began + pause_s
+        if not found.kvs and found.count == count_keys():
+            self._compared_revision = found.header.revision
+        elif not await watch.changed.wait_for(
+            lambda: any(batch.events for batch in watch.batches) or not self.is_alive, LAG_S_MAX
+        ):
+            text = f"keys have changed, but the watch at {endpoint} has delivered no event"
+            raise Unavailable(text, grpc.StatusCode.UNAVAILABLE)
 
     def close(self) -> None:
         """Cancel the watch, which closes the stream."""

@@ -11,7 +11,9 @@ from __future__ import annotations
 from collections.abc import ItemsView, KeysView, Mapping
 from dataclasses import dataclass
 from math import isqrt
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Generic, overload
+
+from typing_extensions import TypeVar
 
 from etcdpy.client.results import key_value
 from etcdpy.proto import kv_pb2
@@ -23,6 +25,8 @@ if TYPE_CHECKING:
     from etcdpy.client.results import KeyValue
 
 T = TypeVar("T")
+K = TypeVar("K", default=bytes)
+"""The type of the keys that a view returns."""
 D = TypeVar("D")
 RECENT_KEYS_MAX: Final = 32
 
@@ -32,10 +36,14 @@ class Entry:
     """A key as it is stored, with its decoded value or with the exception that decoding has raised."""
 
     key: bytes
+    name: Any
+    """The key as the view returns it: bytes or text."""
     revision: int
     stored: bytes
     """The serialized `KeyValue`, which costs less time and memory than an object with its fields."""
-    value: Any
+    value: Any = None
+    has_value: bool = False
+    """With an error, it is true if `value` is the last one that could be decoded."""
     error: Exception | None = None
 
 
@@ -46,10 +54,10 @@ Transition = tuple[Entry | None, Entry | None, int]
 
 
 # With `bytes` as the type of keys, type checkers would reject `"key" in snapshot`.
-class ViewSnapshot(Mapping[Any, T], Generic[T]):
+class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
     """The keys of a view at one revision: a mapping that never changes, in key order.
 
-    Keys are bytes; text is accepted for look-ups. Keys whose values cannot be decoded are only in `errors`.
+    Look-ups accept bytes and text. Keys whose values cannot be decoded are in `errors`.
     """
 
     __slots__ = ("_base", "_errors", "_length", "_older", "_recent", "_revision", "_sorted")
@@ -62,8 +70,8 @@ class ViewSnapshot(Mapping[Any, T], Generic[T]):
         self._older = older
         self._recent = recent
         self._length = length
-        self._sorted: list[bytes] | None = None
-        self._errors: dict[bytes, Exception] | None = None
+        self._sorted: list[K] | None = None
+        self._errors: dict[K, Exception] | None = None
 
     @property
     def revision(self) -> int:
@@ -71,10 +79,10 @@ class ViewSnapshot(Mapping[Any, T], Generic[T]):
         return self._revision
 
     @property
-    def errors(self) -> dict[bytes, Exception]:
+    def errors(self) -> dict[K, Exception]:
         """The keys whose values cannot be decoded, each with the exception that `decode` has raised."""
         if self._errors is None:
-            self._errors = {key: one.error for key, one in self._entries().items() if one.error is not None}
+            self._errors = {one.name: one.error for one in self._entries().values() if one.error is not None}
         return dict(self._errors)
 
     def kv(self, key: Key) -> KeyValue | None:
@@ -87,32 +95,34 @@ class ViewSnapshot(Mapping[Any, T], Generic[T]):
     @overload
     def get(self, key: Key, /, default: D) -> T | D: ...
     def get(self, key: Key, /, default: object = None) -> object:
-        """Return the value of a key, or `default` if it does not exist or cannot be decoded."""
+        """Return the value of a key, or `default` if the view has none."""
         entry = self._find(key)
-        return default if entry is None or entry.error is not None else entry.value
+        return default if entry is None or not entry.has_value else entry.value
 
-    def keys(self) -> KeysView[bytes]:
+    def keys(self) -> KeysView[K]:
         """Return the keys, in order."""
         return KeysView(self)
 
-    def items(self) -> ItemsView[bytes, T]:
+    def items(self) -> ItemsView[K, T]:
         """Return the keys and values, in key order."""
-        return ItemsView(self)
+        mapping: Mapping[Any, T] = self
+        return ItemsView(mapping)
 
     def __getitem__(self, key: Key) -> T:
         entry = self._find(key)
-        if entry is None or entry.error is not None:
+        if entry is None or not entry.has_value:
             raise KeyError(key) from None if entry is None else entry.error
         value: T = entry.value
         return value
 
     def __contains__(self, key: object) -> bool:
         entry = self._find(key) if isinstance(key, str | bytes) else None
-        return entry is not None and entry.error is None
+        return entry is not None and entry.has_value
 
-    def __iter__(self) -> Iterator[bytes]:
+    def __iter__(self) -> Iterator[K]:
         if self._sorted is None:
-            self._sorted = sorted(key for key, entry in self._entries().items() if entry.error is None)
+            entries = self._entries()
+            self._sorted = [one.name for key in sorted(entries) if (one := entries[key]).has_value]
         return iter(self._sorted)
 
     def __len__(self) -> int:
@@ -123,7 +133,7 @@ class ViewSnapshot(Mapping[Any, T], Generic[T]):
 
     def _find(self, key: Key) -> Entry | None:
         if isinstance(key, str):
-            key = key.encode()
+            key = key.encode("utf-8", "surrogateescape")
         if key in self._recent:
             return self._recent[key]
         return self._older[key] if key in self._older else self._base.get(key)
@@ -133,14 +143,14 @@ class ViewSnapshot(Mapping[Any, T], Generic[T]):
         return _merge(self._base, self._older | self._recent) if self._older or self._recent else self._base
 
 
-def snapshot_of(revision: int, entries: dict[bytes, Entry]) -> ViewSnapshot[Any]:
+def snapshot_of(revision: int, entries: dict[bytes, Entry]) -> ViewSnapshot[Any, Any]:
     """Return a snapshot that takes over these entries."""
-    return ViewSnapshot(revision, entries, {}, {}, sum(entry.error is None for entry in entries.values()))
+    return ViewSnapshot(revision, entries, {}, {}, sum(entry.has_value for entry in entries.values()))
 
 
 def next_snapshot(
-    snapshot: ViewSnapshot[T], revision: int, writes: list[tuple[bytes, Entry | None, int]]
-) -> tuple[ViewSnapshot[T], list[Transition]]:
+    snapshot: ViewSnapshot[T, K], revision: int, writes: list[tuple[bytes, Entry | None, int]]
+) -> tuple[ViewSnapshot[T, K], list[Transition]]:
     """Return the snapshot after some writes, and what they have changed.
 
     Args:
@@ -151,7 +161,7 @@ def next_snapshot(
     for key, new, written_at in writes:
         old = recent[key] if key in recent else snapshot._find(key)
         recent[key] = new
-        length += (new is not None and new.error is None) - (old is not None and old.error is None)
+        length += (new is not None and new.has_value) - (old is not None and old.has_value)
         if old is not new:
             transitions.append((old, new, written_at))
     if len(recent) > min(RECENT_KEYS_MAX, isqrt(len(base))):
@@ -161,7 +171,7 @@ def next_snapshot(
     return ViewSnapshot(revision, base, older, recent, length), transitions
 
 
-def differences(before: ViewSnapshot[T], after: ViewSnapshot[T]) -> list[Transition]:
+def differences(before: ViewSnapshot[T, K], after: ViewSnapshot[T, K]) -> list[Transition]:
     """Return one transition for each key that differs between two snapshots, ordered by revision."""
     old, new = before._entries(), after._entries()
     found: list[Transition] = [

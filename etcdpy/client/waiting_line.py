@@ -15,6 +15,7 @@ shows when everything is lost.
 
 from __future__ import annotations
 
+import math
 import os
 import time
 from abc import ABC, abstractmethod
@@ -22,7 +23,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, TypeVar
 
-from etcdpy.client import compare, op, rpcs
+from etcdpy.client import compare, lease_stream, op, rpcs
 from etcdpy.client.arguments import checked_timeout, checked_ttl
 from etcdpy.client.errors import Closed, CompactedError, EtcdError, NotHeld, NotSent, ResourceExhausted
 from etcdpy.client.keys import KeyRange, Keys, prefix
@@ -30,6 +31,7 @@ from etcdpy.client.lease import BaseLease, LeaseCalls
 from etcdpy.client.lease_stream import WAIT_S_MAX
 from etcdpy.client.results import GetResult
 from etcdpy.client.retry import is_stream_interrupted
+from etcdpy.client.sync_async import sync_or_async
 from etcdpy.client.watch import WatchCalls
 
 if TYPE_CHECKING:
@@ -46,10 +48,23 @@ T = TypeVar("T")
 # How long a cancelled task waits for the removal of its key, which then continues in the background.
 REMOVAL_WAIT_S: Final = 2.0
 RETRY_PAUSE_S: Final = 0.1
+# A waiter reads the keys again after this long, because a proxy can lose a watch without ending it.
+RECHECK_S: Final = 15.0
 
 
 class LineCalls(WatchCalls, LeaseCalls):
     """The API groups that `LineEntry` needs."""
+
+    async def _leave_lines(self) -> None:
+        """End all waits for a turn and remove their keys, before the client is closed. Owners stay."""
+        stream, deadline = self._lease_stream, time.monotonic() + REMOVAL_WAIT_S
+        with stream.lock:
+            stream.is_closing = True
+            waiting = list(stream.waiting.items())
+        # The waiters cannot be left to do it: a signal handler may have interrupted one to close the client.
+        leaving = [claim for claim, entry in waiting if entry._abandon(claim)]
+        for claim in leaving:
+            await claim.wait_removed(max(deadline - time.monotonic(), 0.0))
 
 
 @dataclass(eq=False)
@@ -71,6 +86,8 @@ class Claim:
     """Whether a request to write the key had no result, so that a member may still apply it."""
     has_waited: bool = False
     is_owner: bool = False
+    is_abandoned: bool = False
+    """Whether the client is being closed while it waits."""
     is_withdrawn: bool = False
     is_removed: bool = False
 
@@ -86,11 +103,17 @@ class Claim:
 
     def check(self) -> None:
         """Raise an error if the claim has ended, or if its lease is not held."""
-        if self.is_withdrawn:
-            raise NotHeld("the request was withdrawn while it was in the queue")
+        self.check_wanted()
         if self.lease is not None and not self.lease.is_held:
             self.lease.check()
             raise NotHeld(f"lease {self.lease.id:x} was revoked")
+
+    def check_wanted(self) -> None:
+        """Raise an error if the claim has ended."""
+        if self.is_abandoned:
+            raise Closed("the client is closed")
+        if self.is_withdrawn:
+            raise NotHeld("the request was withdrawn while it was in the queue")
 
     def check_key(self, found: KeyValue | None) -> None:
         """Raise an error if the claim has ended, or if a read of its key shows that the key was deleted."""
@@ -99,9 +122,11 @@ class Claim:
             raise NotHeld(f"the key {self.key!r} was deleted while it was in the queue")
 
     def interrupt(self) -> None:
-        """End the wait for other keys."""
+        """End the wait for other keys, and wake the callers of `wait_lost`."""
         if self.watch is not None:
             self.watch._cancel()
+        if self.lease is not None:
+            self.lease._handle.changed.notify()
 
     def interrupt_if_lease_ended(self) -> None:
         """End the wait for other keys, unless the lease is still held."""
@@ -138,6 +163,7 @@ class LineEntry(ABC):
         self._given_lease = lease
         self._lock = self._transport.new_lock()
         self._claim: Claim | None = None
+        self._was_lost = False
         self._revision = 0
         self._turn_revision = 0
         """The revision at which this entry has found that it is an owner."""
@@ -160,6 +186,12 @@ class LineEntry(ABC):
         return claim is not None and claim.lease is not None and claim.lease.is_held
 
     @property
+    def is_lost(self) -> bool:
+        """Whether this client was an owner, and has ceased to be one other than by leaving."""
+        claim = self._owned_claim()
+        return self._was_lost or (claim is not None and claim.lease is not None and not claim.lease.is_held)
+
+    @property
     def condition(self) -> Compare:
         """A condition for transactions that must only succeed while this client is an owner."""
         claim = self._owned_claim()
@@ -170,6 +202,22 @@ class LineEntry(ABC):
     def check(self) -> None:
         """Raise an error unless this client is an owner."""
         self._held_claim()
+
+    @sync_or_async
+    async def wait_lost(self, timeout: float | None = None) -> bool:
+        """Wait while this client is an owner, at most `timeout` seconds. Return `is_lost`."""
+        timeout = checked_timeout(timeout)
+        end = math.inf if timeout is None else lease_stream.clock() + timeout
+        if (claim := self._owned_claim()) is not None and claim.lease is not None:
+            handle = claim.lease._handle
+
+            def has_ended() -> bool:
+                return self._claim is not claim or not self.is_held
+
+            while not has_ended() and (now := lease_stream.clock()) < end:
+                wait_s = min(end - now, handle.lease.deadline - now, lease_stream.WAIT_S_MAX)
+                await handle.changed.wait_for(has_ended, max(wait_s, 0.0))
+        return self.is_lost
 
     # What differs between the recipes.
 
@@ -195,6 +243,13 @@ class LineEntry(ABC):
         claim.check_key(own.kv)
         self._turn_revision = own.header.revision if claim.has_waited else claim.revision
         return True
+
+    async def _take_out_of_turn(self, claim: Claim) -> bool:
+        """Return whether this client has become an owner although its time in the line is over."""
+        return False
+
+    async def _before_removal(self, claim: Claim) -> None:  # noqa: B027 - only queues need it
+        """Write what an owner leaves behind. Raises no EtcdError."""
 
     def _condition_of(self, claim: Claim) -> Compare:
         return claim.key_exists
@@ -227,13 +282,23 @@ class LineEntry(ABC):
                     "first, and give each thread or task an object of its own"
                 )
             claim = self._claim = self._new_claim(deadline)
+            self._was_lost = False
+        stream = self._client._lease_stream
         try:
+            with stream.lock:
+                claim.is_abandoned = stream.is_closing
+                stream.waiting[claim] = self
             if await self._wait_for_turn(claim, value):
-                claim.is_owner = True
+                with claim.lock:
+                    claim.check_wanted()
+                    claim.is_owner = True
+                self._stop_waiting(claim)
                 return True
             await self._withdraw(claim)
-        except BaseException:
+        except BaseException as error:
             await self._withdraw_quietly(claim)
+            if claim.is_abandoned and isinstance(error, EtcdError):
+                claim.check_wanted()  # the other error is a consequence
             raise
         return False
 
@@ -291,6 +356,16 @@ class LineEntry(ABC):
                     raise
             await self._transport.sleep(RETRY_PAUSE_S)
 
+    async def _try_members(self, call: Callable[[], Awaitable[T]], is_useful: Callable[[], bool]) -> T:
+        """Make a call that is safe to repeat. After a timeout at one member, try each of the others."""
+        for _ in self._client.endpoints:
+            try:
+                return await call()
+            except EtcdError as error:
+                if isinstance(error, NotSent) or not is_temporary(error) or not is_useful():
+                    raise
+        return await call()
+
     async def _wait_for_event(
         self,
         claim: Claim,
@@ -298,10 +373,14 @@ class LineEntry(ABC):
         since: int,
         is_awaited: Callable[[Event], bool],
         only: Literal["delete"] | None = None,
+        wait_s: float = math.inf,
     ) -> bool:
-        """Watch keys until an awaited event has happened, or may have. Return False at the deadline."""
+        """Wait until an awaited event may have happened, at most `wait_s`. Return False at the deadline."""
         assert claim.lease is not None
         claim.has_waited = True
+        if claim.seconds_left == 0:
+            return False
+        recheck_at = time.monotonic() + min(wait_s, RECHECK_S)
         watch = claim.watch = await self._repeat(
             claim, lambda: self._client._watch(keys, start_revision=since, only=only)
         )
@@ -310,12 +389,15 @@ class LineEntry(ABC):
         try:
             while True:
                 claim.check()  # nothing reports the end of a lease that was released
-                left = claim.seconds_left
+                left = math.inf if claim.deadline is None else claim.deadline - time.monotonic()
+                step_s = min(left, recheck_at - time.monotonic(), WAIT_S_MAX)
                 try:
-                    batch = await watch._next_batch(WAIT_S_MAX if left is None else min(left, WAIT_S_MAX))
+                    batch = await watch._next_batch(step_s)
                 except TimeoutError:
-                    if left is not None and left <= WAIT_S_MAX:
+                    if step_s == left:
                         return False
+                    if time.monotonic() >= recheck_at:
+                        break
                 else:
                     if any(map(is_awaited, batch.events)):
                         break
@@ -349,7 +431,7 @@ class LineEntry(ABC):
         )
         while self._must_wait((ahead := await self._read(claim, nearest)).kvs):
             if not await self._wait_until_gone(claim, ahead):
-                return False
+                return await self._take_out_of_turn(claim)
         return await self._take_turn(claim)
 
     async def _enqueue(self, claim: Claim, value: bytes) -> None:
@@ -358,7 +440,11 @@ class LineEntry(ABC):
             claim.check()
             claim.is_writing = True
         try:
-            claim.lease = claim.lease or await self._client._lease(self._ttl, 0)
+            if claim.lease is None:  # the lease of an attempt without a response expires unnoticed
+                claim.lease = await self._try_members(
+                    lambda: self._client._lease(self._ttl, 0, repeatable=True),
+                    lambda: not claim.is_withdrawn and claim.seconds_left != 0,
+                )
             claim.check()
             await self._write_key(claim, value)
         finally:
@@ -391,7 +477,7 @@ class LineEntry(ABC):
         """End a claim and remove its key. A child process leaves the key of its parent alone."""
         with claim.lock:
             if self._claim is claim:
-                self._claim = None
+                self._was_lost, self._claim = self.is_lost, None
             if claim.is_withdrawn:
                 return
             claim.is_withdrawn, is_writing = True, claim.is_writing
@@ -410,12 +496,32 @@ class LineEntry(ABC):
         except EtcdError:
             pass  # the key expires, or is deleted in the background
 
+    def _abandon(self, claim: Claim) -> bool:
+        """Begin to withdraw a claim because the client is being closed. Return False for an owner."""
+        with claim.lock:
+            if claim.is_owner:
+                return False
+            claim.is_abandoned = True
+        claim.interrupt()
+        withdrawal = self._withdraw_quietly(claim)
+        try:
+            self._transport.run_in_background(withdrawal, "leave")
+        except RuntimeError:  # no thread starts while the interpreter exits; the waiter withdraws by itself
+            withdrawal.close()
+        return True
+
     async def _remove(self, claim: Claim) -> None:
         """Delete the key. After an error it expires with its own lease, or is deleted in the background."""
         is_finished = True
         try:
+            if claim.is_owner:
+                await self._before_removal(claim)
             if claim.lease is not None and self._given_lease is None:
-                await claim.lease._revoke()  # this deletes the key
+                expiry = claim.lease._handle.lease.deadline
+                # This deletes the key. The id is never granted again, so a second copy is harmless.
+                await self._try_members(
+                    partial(claim.lease._revoke, repeatable=True), lambda: lease_stream.clock() < expiry
+                )
             elif claim.lease is not None and claim.key:
                 is_finished = False
                 # Others may still renew a lease that we have lost, but its cluster is probably unreachable.
@@ -443,7 +549,13 @@ class LineEntry(ABC):
         finally:
             self._mark_removed(claim)
 
+    def _stop_waiting(self, claim: Claim) -> None:
+        stream = self._client._lease_stream
+        with stream.lock:
+            stream.waiting.pop(claim, None)
+
     def _mark_removed(self, claim: Claim) -> None:
+        self._stop_waiting(claim)
         with claim.lock:
             claim.is_removed = True
             claim.changed.notify()

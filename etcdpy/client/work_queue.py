@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import op, rpcs
 from etcdpy.client.errors import EtcdError, LeaseNotFound, NotSent
-from etcdpy.client.keys import Key, as_bytes, prefix
+from etcdpy.client.keys import Key, KeyRange, as_bytes, prefix
 from etcdpy.client.queue_item import AsyncQueueItem, QueueItem
 from etcdpy.client.queue_keys import QueueKeys
+from etcdpy.client.queue_retries import DeadLetter, RetryPolicy, decode_dead_letter
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, sync_or_async, sync_or_async_resource
 from etcdpy.client.unique_entry import recipe_prefix
 from etcdpy.client.waiting_line import LineCalls, check_lease_arguments, is_temporary
@@ -24,13 +25,23 @@ if TYPE_CHECKING:
 
 # A server accepts 128 operations in a transaction by default, and a put needs some for itself.
 PUT_ITEMS_MAX: Final = 100
+_PAGE_LETTERS: Final = 100
 
 
 class BaseWorkQueue:
     """Common part of `WorkQueue` and `AsyncWorkQueue`. Many threads or tasks can use one object."""
 
-    def __init__(self, client: LineCalls, name: Key, ttl: int, lease: Lease | AsyncLease | None) -> None:
+    def __init__(
+        self,
+        client: LineCalls,
+        name: Key,
+        ttl: int,
+        lease: Lease | AsyncLease | None,
+        retry_delay: float = 0,
+        max_deliveries: int | None = None,
+    ) -> None:
         check_lease_arguments(ttl, lease)
+        self._policy = RetryPolicy(retry_delay, max_deliveries)
         self._client = client
         self._name = name
         self._keys = QueueKeys(recipe_prefix(name, "queue"))
@@ -66,20 +77,59 @@ class BaseWorkQueue:
         The item stays in the queue until it is done. Use it in a `with` block, or call `done` or `release`.
 
         Raises:
-            TimeoutError: this worker got no item within `timeout` seconds.
+            TimeoutError: `timeout` seconds have passed, and no item is ready. Delayed items are not.
+            Closed: the client was closed.
             LeaseNotFound, DeadlineExceeded: the lease was lost while waiting.
         """
         cls: type[QueueItem | AsyncQueueItem] = AsyncQueueItem if isinstance(self, AsyncMixin) else QueueItem
         spare_names = self._spare_names.setdefault(os.getpid(), [])
-        item = cls(self._client, self._keys, self._ttl, self._lease, spare_names)
+        item = cls(self._client, self._keys, self._ttl, self._lease, spare_names, self._policy)
         if not await item._acquire(b"", timeout):
             raise TimeoutError(f"no item of the queue {self._name!r} in {timeout} s")
         return item
 
     @sync_or_async
     async def size(self) -> int:
-        """Return the number of items that are not done, including those that workers hold."""
+        """Return the number of items that are not done, held and delayed ones included, dead letters not."""
         return (await self._client._run(op.get(prefix(self._keys.items), count_only=True))).count
+
+    @sync_or_async
+    async def dead_letters(self) -> list[DeadLetter]:
+        """Return the items that have used up `max_deliveries`, in the order in which they were put."""
+        keys, letters = prefix(self._keys.dead), []
+        while True:
+            page = await self._client._run(op.get(keys, limit=_PAGE_LETTERS))
+            letters += [decode_dead_letter(kv.key.removeprefix(self._keys.dead), kv.value) for kv in page]
+            if not page.more:
+                return letters
+            keys = KeyRange(page.kvs[-1].key + b"\0", keys.end)
+
+    @sync_or_async
+    async def retry_dead_letter(self, letter: DeadLetter | str) -> bool:
+        """Return a dead letter to the front of the queue, with its id and with no deliveries.
+
+        Args:
+            letter: a dead letter or its id.
+
+        Returns:
+            False if the queue has no such dead letter, for example because another client has retried it.
+        """
+        found = (await self._client._run(op.get(self._dead_key(letter)))).kv
+        if found is None:
+            return False
+        value = decode_dead_letter(b"", found.value).value
+        return (await self._client._run(self._keys.revive(found, value))).succeeded
+
+    @sync_or_async
+    async def delete_dead_letter(self, letter: DeadLetter | str) -> bool:
+        """Delete a dead letter for good. The argument and the result are those of `retry_dead_letter`."""
+        return (await self._client._run(op.delete(self._dead_key(letter)))).deleted == 1
+
+    def _dead_key(self, letter: object) -> bytes:
+        id = letter.id if isinstance(letter, DeadLetter) else letter
+        if not isinstance(id, str):
+            raise TypeError(f"`letter` is a `DeadLetter` or its id as str, not {type(letter).__name__}")
+        return self._keys.dead + id.encode()
 
     async def _put(self, values: list[bytes]) -> None:
         """Add items. After a timeout at one member, try each of the others."""

@@ -9,24 +9,27 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.client import AsyncClient, Client, lease_stream, prefix, retry
-from etcdpy.testing.servers import Servers
 from tests.client.blocking_adapter import BlockingAdapter
+from tests.client.intermediaries import VIA, ServersVia, instrument_grpc
 from tests.client.lease_clock import LeaseClock
 from tests.client.loop_thread import connector
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from etcdpy.testing.servers import Etcd
+    from etcdpy.testing.servers import Etcd, Servers
 
     Connect = Callable[..., Client]
+
+if VIA == "opentelemetry":
+    instrument_grpc()
 
 
 @pytest.fixture(scope="session")
 def candidate_servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
     """Starts the server under test; etcdpy is forked, which takes a tenth of a second."""
     kind = request.getfixturevalue("candidate")
-    with Servers(() if kind.name == "etcdpy" else kind.command) as servers:
+    with ServersVia(() if kind.name == "etcdpy" else kind.command) as servers:
         yield servers
 
 
@@ -34,7 +37,7 @@ def candidate_servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
 def either_servers(request: pytest.FixtureRequest) -> Servers:
     """Starts servers of one kind. Tests run twice: on real etcd, and on the candidate."""
     if request.param == "reference":
-        return Servers(request.getfixturevalue("reference").command)
+        return ServersVia(request.getfixturevalue("reference").command)
     return request.getfixturevalue("candidate_servers")
 
 

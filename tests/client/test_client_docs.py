@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import doctest
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.client import Client, compare, keys, op, prefix
+from etcdpy.client import Client, between, compare, keys, op, prefix
 
 if TYPE_CHECKING:
     from types import ModuleType
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 PAGES = Path(__file__).resolve().parents[2] / "docs" / "program"
 
 
-@pytest.mark.parametrize("name", ["client.md", "recipes.md", "view.md", "discovery.md"])
+@pytest.mark.parametrize("name", ["client.md", "recipes.md", "view.md", "discovery.md", "migrate.md"])
 def test_examples_of_the_page_run(either_server: Etcd, name: str) -> None:
     page = PAGES / name
     with Client(either_server.endpoint) as client:
@@ -29,6 +30,18 @@ def test_examples_of_the_page_run(either_server: Etcd, name: str) -> None:
     result = doctest.DocTestRunner().run(example, clear_globs=False)
     example.globs["client"].close()
     assert (result.failed, result.attempted > 2) == (0, True)
+
+
+def test_calls_in_the_table_for_users_of_other_libraries_run(either_server: Etcd, tmp_path: Path) -> None:
+    table = (PAGES / "migrate.md").read_text().partition("## Calls")[2]
+    calls = [call for row in re.findall(r"\| (`[^|]*) \|\n", table) for call in re.findall("`(.*?)`", row)]
+    assert len(calls) > 30
+    with either_server.client() as client:
+        names = {"client": client, "between": between, "compare": compare, "op": op, "prefix": prefix}
+        names |= {"key": "k", "end": "l", "old": "", "value": "v", "lease": client.grant(600)}
+        names |= {"path": tmp_path / "snapshot", "revision": client.put("k", "").header.revision}
+        for call in calls:
+            eval(call, names)
 
 
 @pytest.mark.parametrize("module", [op, compare, keys], ids=lambda module: module.__name__)

@@ -17,6 +17,7 @@ from etcdpy.client import (
     NotSent,
     ResourceExhausted,
     Settings,
+    View,
     between,
     op,
     prefix,
@@ -260,6 +261,69 @@ def test_copies_and_iterations_have_one_revision(blocking):
         listed = list(view.keys())
         del view.snapshot
         assert view[listed[0]] == int(blocking.get("a/1").value)
+
+
+@pytest.mark.parametrize("earlier", [dict, lambda view: {**view}, View.keys, list])
+def test_look_up_is_current_whatever_its_call_site_has_done_before(blocking, earlier):
+    def run(function, *arguments):
+        return function(*arguments)
+
+    with blocking.view("a") as view:
+        write(blocking, view, op.put("a", "old"))
+        run(earlier, view)
+        write(blocking, view, op.put("a", "new"))
+        assert (run(view.__getitem__, b"a"), view._copies) == (b"new", {})
+
+
+def test_last_good_value_is_kept_until_the_key_is_deleted(client):
+    client.txn(then=[op.put("a/kept", "1"), op.put("a/never", "x"), op.put("a/gone", "1")])
+    with client.view(prefix("a/"), decode=int, keep_last_good=True) as view:
+        for value in ("2", "typo", "worse"):
+            client.put("a/kept", value)
+        client.delete("a/gone")
+        write(client, view, op.put("a/gone", "typo"))
+        assert (dict(view.snapshot()), len(view.snapshot())) == ({b"a/kept": 2}, 1)
+        assert sorted(view.errors) == [b"a/gone", b"a/kept", b"a/never"]
+        with view.changes(initial=True) as changes:
+            assert ("invalid", b"a/kept", 2, None) in described(changes.next(0))
+        write(client, view, op.put("a/kept", "3"))
+        assert (view["a/kept"], b"a/kept" in view.errors) == (3, False)
+
+
+def test_last_good_value_may_arrive_together_with_the_typo(blocking):
+    with blocking.view("k", decode=int, keep_last_good=True) as view:
+        stream = view._follower._session.stream
+        deliver, held = stream._deliver, []
+        stream._deliver = lambda *batch: held.append(batch)
+        blocking.put("k", "1")
+        revision = blocking.put("k", "typo").header.revision
+        eventually(lambda: held and held[-1][1].revision == revision)
+        with stream.lock:
+            for batch in held:
+                deliver(*batch)
+        view.wait_for_revision(revision)
+        assert (view["k"], list(view.errors)) == (1, [b"k"])
+
+
+def test_last_good_value_survives_a_new_list(blocking):
+    blocking.put("k", "1")
+    with blocking.view("k", decode=int, keep_last_good=True) as view:
+        stream = view._follower._session.stream
+        stream._handle_events = lambda *_: None
+        blocking.put("k", "typo")
+        stream.reopen()
+        eventually(lambda: view.errors)
+        assert view == {b"k": 1}
+
+
+def test_text_keys(client):
+    client.txn(then=[op.put("a/é", "1"), op.put(b"a/\xff", "2"), op.put("a/bad", "x")])
+    with client.view(prefix("a/"), decode=int, text_keys=True) as view, view.changes() as changes:
+        copy = dict(unwrapped(view))
+        assert json.loads(json.dumps(copy)) == {"a/é": 1, "a/\udcff": 2}
+        assert (view[b"a/\xff"], view["a/\udcff"], list(view.errors)) == (2, 2, ["a/bad"])
+        client.txn(then=[op.delete("a/é"), op.put("a/new", "3")])
+        assert [one.key for one in changes.next(WAIT_S)] == ["a/é", "a/new"]
 
 
 def test_fragmented_revision_appears_at_once(client):

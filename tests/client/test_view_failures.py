@@ -6,6 +6,7 @@ import contextlib
 import queue
 import shutil
 import subprocess
+from dataclasses import replace
 
 import pytest
 
@@ -194,6 +195,36 @@ def test_view_whose_events_arrive_too_late_lists_again(shared_server, monkeypatc
         with session.stream.lock:
             deliver(watch, ReceivedBatch(batch.events[0].kv.mod_revision, batch.events[:1]))
         eventually(lambda: view.get("late") == b"2" and view.is_connected)
+
+
+@pytest.mark.parametrize(
+    "change", [op.put("s/1", "new"), op.put("s/2", "added"), op.delete("s/1")], ids=["put", "add", "delete"]
+)
+def test_view_whose_watch_is_silent_lists_again(either_server, monkeypatch, change):
+    """The stream works and reports progress, but drops events."""
+    monkeypatch.setattr(view_session, "LAG_S_MAX", 0.05)
+    monkeypatch.setattr(view_session, "COMPARISON_PAUSE_FACTOR", 0)
+    with either_server.client(timeout=WAIT_S) as client:
+        client.txn(then=[op.put("s/1", "old"), op.delete("s/2")])
+        client._caller.settings = replace(client._caller.settings, keepalive_time=0.1)  # not for the channel
+        view = client.view(prefix("s/"))
+        view._follower._session.stream._handle_events = lambda *_: None
+        view.wait_for_revision(client.run(change).header.revision)
+        eventually(lambda: view == stored(client, prefix("s/")) and view.is_connected)
+
+
+def test_quiet_view_in_a_busy_cluster_keeps_its_watch(either_server, monkeypatch):
+    monkeypatch.setattr(view_session, "COMPARISON_PAUSE_FACTOR", 0)
+    with either_server.client(timeout=WAIT_S) as client:
+        client.put("quiet/1", "not a number")
+        client._caller.settings = replace(client._caller.settings, keepalive_time=0.1)  # not for the channel
+        view = client.view(prefix("quiet/"), decode=int)
+        session = view._follower._session
+        for change in (op.put("quiet/2", "1"), op.delete("quiet/2")):
+            client.run(change)
+            revision = client.put("other", "").header.revision
+            eventually(lambda: session._compared_revision == revision)  # noqa: B023
+        assert view._follower._session is session
 
 
 def test_list_and_watch_come_from_one_cluster(shared_server, server):

@@ -15,7 +15,9 @@ TRANSACTIONS = st.lists(st.dictionaries(st.sampled_from(KEYS), st.sampled_from([
 def new_entry(key, kind, revision):
     if kind == "delete":
         return None
-    return Entry(key, revision, b"%d" % revision, revision, None if kind == "put" else ValueError())
+    return Entry(
+        key, key, revision, b"%d" % revision, revision, kind == "put", None if kind == "put" else ValueError()
+    )
 
 
 def replayed(entries, transitions):

@@ -22,7 +22,8 @@ A class with a twin for asyncio is described once. On the twin, a method that wa
 `for` become `async with` and `async for`.
 
 `Key` is `str | bytes`; text stands for its UTF-8 bytes. `Keys` is a `Key` or a `KeyRange`. Times are in
-seconds. A `Timeout` is a number, None for no limit, or `DEFAULT` for the timeout of the client."""
+seconds. A `Timeout` is a number, None for no limit, or `DEFAULT` for the timeout of the client. The values of
+a view have the type `T`, and its keys the type `K`: `bytes`, or `str` with `text_keys`."""
 SIGNATURE_WIDTH = 100
 
 
@@ -116,7 +117,7 @@ def _module(module):
 def _function(title, member):
     function = inspect.unwrap(member)
     result = ast.unparse(_definition(function).returns)
-    if not inspect.isfunction(member):  # one of the decorators of `sync_async`
+    if function is not member:  # one of the decorators of `sync_async`
         result = re.sub(r"^(?:Key)?Operation\[(.*)\]$", r"\1", result)
         result = re.sub(r" \| Async\w+", "", result.replace("AsyncIterator", "Iterator"))
     yield f"### {title}"

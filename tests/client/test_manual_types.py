@@ -1,0 +1,85 @@
+"""Type checkers accept the examples of the manual, and find the usual mistakes."""
+
+from __future__ import annotations
+
+import dataclasses
+import doctest
+import importlib.util
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import etcdpy
+from etcdpy.client import Settings
+from etcdpy.client.settings import SettingsArguments
+from tests.support.groups import needs
+
+ROOT = Path(__file__).resolve().parents[2]
+# What the pages leave to their readers.
+GIVEN = "endpoint: str = ''\ndef register(endpoint: str, name: str, address: str) -> None: ...\n"
+# gevent and grpcio have no types.
+UNTYPED = re.compile(r"^(from|import) gevent", re.MULTILINE)
+MISTAKES = """\
+import json
+from etcdpy.client import AsyncClient, Client, Settings, View
+
+async def main(client: AsyncClient, blocking: Client) -> None:
+    client.put("k", "v")  # wrong
+    client.get("k").value  # wrong
+    client.lock("l").acquire()  # wrong
+    client.queue("q").put("a")  # wrong
+    client.queue("q").get().value  # wrong
+    await client.put("k", "v", lease=client.lease(5))  # wrong
+    client.view("k")["k"]  # wrong
+    await blocking.put("k", "v")  # wrong
+    Client.from_env(timout=3)  # wrong
+    AsyncClient.from_env(timeout="3")  # wrong
+    Settings(timout=3)  # wrong
+    client.queue("q", retry_dely=3)  # wrong
+    Client.from_env(timeout=3, endpoints="a:1")
+    plain: View[bytes] = blocking.view("k")
+    texts: list[str] = list((await client.view("k", decode=json.loads, text_keys=True)).keys())
+    others: list[str] = list(plain.keys())  # wrong
+"""
+CHECKERS = {
+    "mypy": ["--strict", "--config-file=", "--follow-imports=silent"],
+    "pyright": ["--pythonpath", sys.executable],
+}
+
+
+def programs():
+    """Yield the name and the code of each example. The `>>>` examples of a page are one program."""
+    for page in sorted((ROOT / "docs").glob("[op]*/*.md")):
+        name, text = page.stem.replace("-", "_"), page.read_text()
+        yield f"{name}_session", "".join(one.source for one in doctest.DocTestParser().get_examples(text))
+        for number, block in enumerate(
+            re.findall(r"^```python\n(?!>>>)(.*?)^```", text, re.MULTILINE | re.DOTALL)
+        ):
+            if not UNTYPED.search(block):
+                yield f"{name}_{number}", block
+
+
+def installed(name):
+    problem = f"{name} is not installed: pip install -r tests/client/requirements.txt"
+    return pytest.param(name, marks=needs(lambda: "" if importlib.util.find_spec(name) else problem))
+
+
+@pytest.mark.parametrize("checker", [installed(name) for name in CHECKERS])
+def test_examples_are_accepted_and_mistakes_are_not(checker, tmp_path):
+    files = {f"page_{name}.py": GIVEN + code for name, code in programs() if code} | {"mistakes.py": MISTAKES}
+    assert len(files) > 20
+    for name, code in files.items():
+        (tmp_path / name).write_text(code)
+    (tmp_path / "etcdpy").symlink_to(etcdpy.__path__[0])  # they cannot follow an editable installation
+    command = [sys.executable, "-m", checker, *CHECKERS[checker], *files]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    found = set(re.findall(r"(\w+\.py):(\d+)(?::|:\d+ -) error", done.stdout))
+    wrong = [number for number, line in enumerate(MISTAKES.splitlines(), 1) if line.endswith("# wrong")]
+    assert found == {("mistakes.py", str(number)) for number in wrong}, done.stdout + done.stderr
+
+
+def test_type_checkers_know_every_setting():
+    assert list(SettingsArguments.__annotations__) == [one.name for one in dataclasses.fields(Settings)]

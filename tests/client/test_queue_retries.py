@@ -1,0 +1,226 @@
+"""Work queues with items that fail: delays, dead letters, and workers of releases that know neither."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+import pytest
+
+from etcdpy.client import DeadLetter, prefix, queue_item, rpcs, waiting_line, work_queue
+from etcdpy.client.queue_keys import QueueKeys
+from etcdpy.client.queue_retries import RetryPolicy
+from tests.client.test_work_queue import (
+    TIMEOUT_S,
+    TTL_S,
+    both_leases,
+    client,  # noqa: F401 - a fixture
+    drain,
+    intercept,
+    lose_response,
+    no_response,
+    revoke_unnoticed,
+)
+from tests.support.waiting import eventually
+
+# ruff: noqa: F811 - the imported fixture is an argument
+
+
+@pytest.fixture
+def wall(monkeypatch):
+    """The wall clock of the workers, which only the test moves."""
+    wall = SimpleNamespace(now_s=2_000_000_000, monotonic=time.monotonic)
+    wall.time_ns = lambda: wall.now_s * 10**9
+    monkeypatch.setattr(queue_item, "time", wall)
+    return wall
+
+
+def fail(queue):
+    with pytest.raises(ZeroDivisionError), queue.get(0) as item:
+        raise ZeroDivisionError("no database")
+    return item
+
+
+@both_leases
+def test_failing_item_waits_ever_longer_while_others_go_on(client, wall, is_lease_given):
+    lease = client.lease(TTL_S) if is_lease_given else None
+    queue = client.queue("q", ttl=TTL_S, lease=lease, retry_delay=100, max_deliveries=4)
+    queue.put("bad")
+    for delay_s in (100, 200, 400):
+        assert fail(queue).value == b"bad"
+        wall.now_s += delay_s - 1
+        queue.put("good")
+        assert (drain(queue), queue.size(), queue.dead_letters()) == ([b"good"], 1, [])
+        wall.now_s += 1
+    item = fail(queue)
+    assert queue.dead_letters() == [DeadLetter(item.id, b"bad", 4, "ZeroDivisionError: no database")]
+    assert (drain(queue), queue.size(), client.get(prefix("q.queue/slots/")).count) == ([], 0, 0)
+
+
+def test_delays_have_a_limit():
+    assert [RetryPolicy(0.5).delay_s(count) for count in (1, 3, 14, 10**6)] == [0.5, 2, 3600, 3600]
+    assert RetryPolicy(86_400).delay_s(5) == 86_400
+
+
+def test_waiting_worker_gets_an_item_when_its_delay_ends(client, monkeypatch):
+    """Neither the end of the delay's lease nor a periodic read wakes it."""
+    monkeypatch.setattr(waiting_line, "RECHECK_S", TTL_S)
+    grant = client._grant
+    monkeypatch.setattr(client, "_grant", lambda _, id, **options: grant(TTL_S, id, **options))
+    queue = client.queue("q", retry_delay=0.1)
+    queue.put("a")
+    queue.get().release()
+    assert queue.get(TIMEOUT_S).deliveries == 2
+
+
+def test_dead_letters_are_listed_retried_and_deleted(client, monkeypatch):
+    monkeypatch.setattr(work_queue, "_PAGE_LETTERS", 2)
+    queue, values = client.queue("q", max_deliveries=1), [b"a\nb", b"", b"\xff"]
+    queue.put_many(values)
+    for _ in values:
+        fail(queue)
+    queue.put_many(["later", "last"])
+    queue.get().done()
+    first, second, third = queue.dead_letters()
+    assert [first.value, second.value, third.value] == values
+    assert [queue.retry_dead_letter(first), queue.retry_dead_letter(first.id)] == [True, False]
+    assert [queue.delete_dead_letter(second.id), queue.delete_dead_letter(second)] == [True, False]
+    with queue.get(0) as item:
+        assert (item.id, item.value, item.deliveries) == (first.id, b"a\nb", 1)
+    assert (drain(queue), queue.dead_letters()) == ([b"last"], [third])
+
+
+def test_item_that_kills_its_workers_becomes_a_dead_letter(client):
+    queue = client.queue("q", ttl=TTL_S, retry_delay=100, max_deliveries=2)
+    queue.put_many(["poison", "good"])
+    for _ in range(2):
+        item = queue.get(0)
+        revoke_unnoticed(client, item._claim.lease.id)
+    assert (drain(queue), queue.dead_letters()) == ([b"good"], [DeadLetter(item.id, b"poison", 2, "")])
+
+
+def test_former_worker_cannot_bury_an_item(client):
+    queue = client.queue("q", ttl=TTL_S, max_deliveries=1)
+    queue.put("a")
+    former = queue.get()
+    eventually(lambda: client._lease_stream._last_response_at)  # a later renewal would reveal the loss
+    revoke_unnoticed(client, former._claim.lease.id)
+    item = client.queue("q", ttl=TTL_S).get(0)
+    former.release()
+    assert (queue.dead_letters(), queue.size()) == ([], 1)
+    item.done()
+
+
+@both_leases
+def test_second_copy_of_a_burial_does_nothing(client, is_lease_given):
+    queue = client.queue("q", lease=client.lease(TTL_S) if is_lease_given else None, max_deliveries=1)
+    queue.put("a")
+
+    def bury_and_retry(send):
+        send()
+        assert queue.retry_dead_letter(*queue.dead_letters())
+        raise no_response()
+
+    intercept(client, b"/dead/", bury_and_retry)
+    fail(queue)
+    assert (queue.dead_letters(), drain(queue)) == ([], [b"a"])
+
+
+@pytest.mark.parametrize("handle", [lose_response, lambda _: lose_response(list)], ids=["applied", "lost"])
+def test_delay_survives_a_request_without_a_response(client, handle):
+    queue = client.queue("q", retry_delay=TTL_S)
+    queue.put("a")
+    intercept(client, b"/delay", handle)
+    fail(queue)
+    assert (drain(queue), queue.size()) == ([], 1)
+
+
+def test_item_that_is_retried_between_the_reads_of_a_worker_is_not_passed_over(client, monkeypatch):
+    queue = client.queue("q", ttl=TTL_S, max_deliveries=1)
+    queue.put_many(["a", "b"])
+    held, send = queue.get(), client._transport.send
+
+    async def retry_before_the_search(endpoint, rpc, request, *arguments):
+        if rpc is rpcs.RANGE and b"/items/" in request.key:
+            client._transport.send = send
+            held.release()
+            assert queue.retry_dead_letter(held.id)
+        return await send(endpoint, rpc, request, *arguments)
+
+    client._transport.send = retry_before_the_search
+    assert drain(queue) == [b"a", b"b"]
+
+
+def test_worker_of_an_earlier_release_delivers_a_delayed_item_when_its_lease_ends(client, monkeypatch):
+    queue, state_from = client.queue("q", retry_delay=TTL_S), QueueKeys.state_from
+    queue.put_many(["a", "b"])
+    fail(queue)
+
+    def state_without_delays(keys, done):
+        state = state_from(keys, done)
+        state.owned, state.delayed = {*state.owned, *state.delayed}, {}
+        return state
+
+    monkeypatch.setattr(QueueKeys, "state_from", state_without_delays)
+    assert drain(client.queue("q")) == [b"b"]
+    lease = client.get("q.queue/slots/0/delay").kv.lease
+    assert client.time_to_live(lease).granted_ttl == TTL_S
+    client.revoke(lease)
+    assert drain(client.queue("q")) == [b"a"]
+
+
+def test_cancelled_task_delays_its_item(client, either_server):
+    async def main():
+        async with either_server.async_client() as own:
+            queue = own.queue("q", retry_delay=TTL_S)
+            await queue.put("a")
+            with pytest.raises(TimeoutError):
+                async with queue.get(), asyncio.timeout(0):
+                    await asyncio.Future()
+            return await queue.dead_letters()
+
+    assert (asyncio.run(main()), drain(client.queue("q")), client.queue("q").size()) == ([], [], 1)
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ({"retry_delay": -1}, ValueError),
+        ({"retry_delay": float("inf")}, ValueError),
+        ({"retry_delay": True}, ValueError),
+        ({"retry_delay": "1"}, TypeError),
+        ({"max_deliveries": 0}, ValueError),
+        ({"max_deliveries": 2.5}, TypeError),
+        ({"max_deliveries": True}, TypeError),
+    ],
+)
+def test_wrong_options_fail_at_the_call(client, options, error):
+    with pytest.raises(error, match=next(iter(options))):
+        client.queue("q", **options)
+
+
+# Workers that do not wait.
+
+
+def test_ready_item_is_taken_although_a_dead_worker_is_first_in_the_line(client):
+    queue = client.queue("q")
+    client.put("q.queue/line/dead", "", lease=client.grant(TTL_S))
+    queue.put_many(["a", "b"])
+    assert (queue.get(0.01).value, drain(queue)) == (b"a", [b"b"])
+
+
+def test_competing_workers_time_out_only_when_no_item_is_ready(client):
+    queue, start = client.queue("q", lease=client.lease(TTL_S)), threading.Barrier(4)
+    queue.put_many(map(str, range(20)))
+
+    def work(_):
+        start.wait()
+        return drain(queue), queue.size()
+
+    with ThreadPoolExecutor(4) as threads:
+        taken, left = zip(*threads.map(work, range(4)), strict=True)
+    assert sorted(int(value) for values in taken for value in values) == list(range(20))
+    assert max(left) < 4  # those that the others hold
