@@ -55,6 +55,7 @@ from etcdpy.server.errors import PermanentlyRemoved
 from etcdpy.server.exception_handler import ExceptionHandler
 from etcdpy.server.extension import CorruptExtension
 from etcdpy.server.platform import MemberLoop, Platform, ThreadWorker
+from etcdpy.server.processors import processor_count
 from etcdpy.server.report import startup_settings as config_report
 from etcdpy.server.report.metrics import member_families
 from etcdpy.server.report.raft_status import raft_status
@@ -83,8 +84,8 @@ SWITCH_INTERVAL_S = 0.000_5
 # Requests create no reference cycles, so the default of a collection after every 700 allocations only costs
 # time.
 GC_THRESHOLD = 50_000
-# Checking passwords takes processor time; more threads would slow down all other requests.
-LOGIN_THREADS = 2
+# Passwords are hashed on each CPU that the member may use, up to this number: 600 logins per second.
+LOGIN_THREADS_MAX = 32
 # Exit status of a member whose disk has failed or that met a bug.
 EXIT_FAILURE = 1
 EXIT_REMOVED = 0
@@ -132,7 +133,8 @@ class Server:
         self._has_history = cluster is None
         self.failed: asyncio.Future[Exception] = self._loop.create_future()
         loop = MemberLoop(self._loop)
-        self._logins_pool = ThreadPoolExecutor(LOGIN_THREADS, "login")
+        login_threads = min(processor_count(), LOGIN_THREADS_MAX)
+        self._logins_pool = ThreadPoolExecutor(login_threads, "login")
         databases = DatabaseFiles(config, bootstrap.layout(config).backend, loop.call_from_thread, log)
         platform = Platform(
             loop=loop,
@@ -144,6 +146,7 @@ class Server:
             tokens=config.create_tokens(),
             worker=ThreadWorker(loop),
             login_worker=ThreadWorker(loop, self._logins_pool),
+            login_threads=login_threads,
             scheduler=Scheduler(self._loop.call_soon),
             extension=V2Extension,
         )

@@ -9,10 +9,10 @@ from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
 _V1, _V2 = "cgroup", "cgroup2"
-_USUAL_MOUNTS = {_V1: "/sys/fs/cgroup/memory", _V2: "/sys/fs/cgroup"}
+_USUAL_MOUNT = "/sys/fs/cgroup"
 # Above `memory.high` the kernel throttles a process until it hardly runs.
 _LIMIT_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
 # In `memory.stat` of version 1. It includes the parents that a container cannot see.
@@ -57,31 +57,35 @@ def cgroup_limits(root: Path) -> Iterator[int]:
     Args:
         root: the directory that contains `proc` and `sys`.
     """
-    for directory in _group_directories(root):
-        texts = [line for name in _LIMIT_FILES for line in _read_lines(directory / name)]
-        statistics = _read_lines(directory / "memory.stat")
-        texts += [line.split()[-1] for line in statistics if line.startswith(_INHERITED_LIMIT)]
+    for lines in read_cgroup_files(root, "memory", (*_LIMIT_FILES, "memory.stat")):
+        texts = (line.removeprefix(_INHERITED_LIMIT) for line in lines)
         yield from (int(text) for text in texts if text.isdigit())
 
 
-def _group_directories(root: Path) -> Iterator[Path]:
+def read_cgroup_files(root: Path, controller: str, names: Sequence[str]) -> Iterator[list[str]]:
+    """Yield the lines of those of these files that exist, for each group of this process and each parent."""
+    for directory in _group_directories(root, controller):
+        yield [line for name in names for line in _read_lines(directory / name)]
+
+
+def _group_directories(root: Path, controller: str) -> Iterator[Path]:
     for line in _read_lines(root / "proc/self/cgroup"):
         controllers, _, name = line.partition(":")[2].partition(":")
         group = PurePosixPath(name)
-        if (controllers and "memory" not in controllers.split(",")) or ".." in group.parts:
+        if (controllers and controller not in controllers.split(",")) or ".." in group.parts:
             continue
-        for top, mount_point in _mounts(root, _V1 if controllers else _V2):
+        for top, mount_point in _mounts(root, _V1 if controllers else _V2, controller):
             if group.is_relative_to(top):
                 below = group.relative_to(top)
                 yield from (root / mount_point.lstrip("/") / one for one in (below, *below.parents))
 
 
-def _mounts(root: Path, version: str) -> Iterator[tuple[str, str]]:
+def _mounts(root: Path, version: str, controller: str) -> Iterator[tuple[str, str]]:
     """Yield the top group and the mount point of each mount. A container mounts only its own group."""
-    yield "/", _USUAL_MOUNTS[version]
+    yield "/", _USUAL_MOUNT if version == _V2 else f"{_USUAL_MOUNT}/{controller}"
     for line in _read_lines(root / "proc/self/mountinfo"):
         mount, _, file_system = line.partition(" - ")
-        if file_system.startswith(version + " ") and (version == _V2 or "memory" in file_system):
+        if file_system.startswith(version + " ") and (version == _V2 or controller in file_system):
             top, mount_point = mount.split(" ")[3:5]
             yield top, mount_point
 

@@ -3,86 +3,119 @@
 So a password never gets into the log, and bcrypt, which is slow on purpose, does not block the event loop.
 The user may be changed or removed while a password is being checked. If the auth revision has changed when
 the login has been applied, the login is repeated.
+
+Passwords wait in a `CallerQueue` until a thread is free. Nothing is hashed or proposed for a caller that has
+gone. The queue needs no limit of its own, because the client port limits the open calls.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar
+from collections import Counter
+from functools import partial
+from typing import TYPE_CHECKING, Any, Protocol
 
 from etcdpy.auth import AuthError, AuthFailed, passwords
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
-from etcdpy.server.errors import TooManyRequests
+from etcdpy.server.caller_queue import CallerQueue
 from etcdpy.server.proposals import Result
 from etcdpy.text_input import BOM
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Hashable
 
     from etcdpy.proto import rpc_pb2 as pb
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Worker
     from etcdpy.server.proposals import Done
 
-T = TypeVar("T")
 
-# Each password takes 50 ms of a processor, so clients time out long before this many have been checked.
-WAITING_MAX = 1000
+class Caller(Protocol):
+    """The call that waits for a password; see `rpc.grpc.call.Call`."""
+
+    peer: str
+    on_cancel: Callable[[], None] | None
+
+    @property
+    def closed(self) -> bool: ...
+
+    @property
+    def transport(self) -> object: ...
 
 
 class Logins:
-    """Checks and hashes passwords for one member."""
+    """Checks and hashes passwords for one member, with at most `threads` jobs of `worker` at once."""
 
-    def __init__(self, member: Member, worker: Worker) -> None:
+    def __init__(self, member: Member, worker: Worker, threads: int) -> None:
         self._member = member
         self._worker = worker
-        self._waiting = 0
+        self._free_threads = threads
+        self._queue: CallerQueue[_Job] = CallerQueue(member.clock)
+        # By connection: the number of its waiting jobs, and the user name that they are queued under.
+        self._waiting: Counter[Hashable] = Counter()
+        self._names: dict[Hashable, str] = {}
 
-    def authenticate(self, request: pb.AuthenticateRequest, done: Done) -> None:
-        """Check a password and create a token. The response is an AuthenticateResponse."""
+    def authenticate(self, request: pb.AuthenticateRequest, done: Done, caller: Caller | None = None) -> None:
+        """Check a password and create a token. The response is an AuthenticateResponse.
+
+        If the call of `caller` ends first, `done` may not be called.
+        """
 
         def confirmed(error: Exception | None) -> None:
             if error is not None:
                 done(Result(error=error))
             else:
-                self._log_in(request.name, request.password, done)
+                self._log_in(request, done, caller)
 
         self._member.confirm_read(confirmed)
 
-    def hash_password(self, password: str, done: Callable[[str | None, Exception | None], None]) -> None:
+    def hash_password(
+        self,
+        password: str,
+        done: Callable[[str | None, Exception | None], None],
+        caller: Caller | None = None,
+    ) -> None:
         """Hash a new password. `done` receives the `hashedPassword` to propose instead of it.
+
+        If the call of `caller` ends first, `done` is not called.
 
         Raises:
             PasswordTooLong: bcrypt would ignore the end of the password.
-            TooManyRequests: too many passwords are waiting.
         """
         data = passwords.encode_password(password)
         cost = self._member.state.auth.bcrypt_cost
-        self._run(lambda: passwords.encode_hash(passwords.hash_password(data, cost)), done)
+        self._add(_Job(lambda: passwords.encode_hash(passwords.hash_password(data, cost)), done, caller), "")
 
-    def _log_in(self, username: str, password: str, done: Done) -> None:
+    def _log_in(
+        self, request: pb.AuthenticateRequest, done: Done, caller: Caller | None, prefix: str = ""
+    ) -> None:
         auth = self._member.state.auth
         checked_revision = auth.revision
 
         def compared(is_right: bool | None, error: Exception | None) -> None:
-            if error is None and not is_right:
-                error = AuthFailed()
-                self._member.log.warn("invalid authentication was requested", user=username)
             if error is not None:
                 done(Result(error=error))
-                return
-            self._propose(username, applied, done)
+            elif is_right:
+                self._propose(request.name, applied, done)
+            elif request.name == "root" and not prefix:
+                # Earlier releases stored the password of root with the byte order mark of its file.
+                self._log_in(request, done, caller, BOM)
+            else:
+                self._member.log.warn("invalid authentication was requested", user=request.name)
+                done(Result(error=AuthFailed()))
 
         def applied(result: Result) -> None:
             if result.error is None and self._member.state.auth.revision != checked_revision:
-                self._log_in(username, password, done)
-                return
-            done(result)
+                self._log_in(request, done, caller)
+            else:
+                done(result)
 
         try:
-            hashed = auth.password_hash_of(username)
-            self._run(lambda: _is_password(username, password, hashed), compared)
-        except (AuthError, TooManyRequests) as refusal:
+            hashed = auth.password_hash_of(request.name)
+        except AuthError as refusal:
             done(Result(error=refusal))
+            return
+        compare = partial(passwords.password_matches, prefix + request.password, hashed)
+        self._add(_Job(compare, compared, caller), request.name)
 
     def _propose(self, username: str, applied: Done, done: Done) -> None:
         try:
@@ -93,20 +126,67 @@ class Logins:
         login = InternalAuthenticateRequest(name=username, simple_token=word)
         self._member.propose("authenticate", login.SerializeToString(), applied)
 
-    def _run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
-        if self._waiting >= WAITING_MAX:
-            raise TooManyRequests
+    def _add(self, job: _Job, username: str) -> None:
+        """Queue a job by address, user name and connection.
 
-        def finished(value: T | None, error: Exception | None) -> None:
-            self._waiting -= 1
-            done(value, error)
+        The name is only a claim. All waiting jobs of a connection count for the first one's, so that neither
+        many names nor many connections alone get a client more turns.
+        """
+        if job.is_abandoned:
+            return
+        host = ""
+        if job.caller is not None:
+            job.caller.on_cancel = partial(self._remove, job)
+            host = _host_of(job.caller.peer)
+        self._waiting[job.connection] += 1
+        self._queue.add(job, host, self._names.setdefault(job.connection, username), job.connection)
+        self._start_next()
 
-        self._waiting += 1
-        self._worker.run(job, finished)
+    def _remove(self, job: _Job) -> None:
+        self._queue.discard(job)
+        if job.caller is not None:
+            job.caller.on_cancel = None
+        self._waiting[job.connection] -= 1
+        if not self._waiting[job.connection]:
+            del self._waiting[job.connection], self._names[job.connection]
+
+    def _start_next(self) -> None:
+        if self._free_threads and self._queue and not self._member.is_stopped:
+            job = self._queue.take()
+            self._remove(job)
+            self._free_threads -= 1
+            self._worker.run(job.compute, partial(self._finish, job))
+
+    def _finish(self, job: _Job, value: object, error: Exception | None) -> None:
+        self._free_threads += 1
+        self._start_next()
+        if not job.is_abandoned:
+            job.done(value, error)
 
 
-def _is_password(username: str, password: str, hashed: bytes) -> bool:
-    """Compare a password. Earlier releases stored that of root with the byte order mark of its file."""
-    if passwords.password_matches(password, hashed):
-        return True
-    return username == "root" and passwords.password_matches(BOM + password, hashed)
+class _Job:
+    """One run of bcrypt."""
+
+    __slots__ = ("caller", "compute", "connection", "done")
+
+    def __init__(
+        self,
+        compute: Callable[[], object],
+        done: Callable[[Any, Exception | None], None],
+        caller: Caller | None,
+    ) -> None:
+        self.compute = compute
+        self.done = done
+        self.caller = caller
+        self.connection = None if caller is None else caller.transport or caller.peer
+
+    @property
+    def is_abandoned(self) -> bool:
+        return self.caller is not None and self.caller.closed
+
+
+def _host_of(peer: str) -> str:
+    """Return an address without its port, which it need not have."""
+    if peer.startswith("["):
+        return peer[1:].partition("]")[0]
+    return peer.partition(":")[0] if peer.count(":") == 1 else peer

@@ -61,7 +61,8 @@ class Platform:
         randrange: returns a random number from 0 up to, but not including, its argument.
         files: the file system of the write-ahead log and of raft snapshots.
         tokens: the implementation that `--auth-token` selects.
-        worker: runs long jobs in threads. `login_worker` runs those that hash passwords.
+        worker: runs long jobs in threads. `login_worker` runs those that hash passwords, in
+            `login_threads` threads.
         scheduler: runs long work in short steps on the event loop.
         extension: class of the replicated data that another package adds.
         volume_of: returns size and free space of the file system that has a directory.
@@ -77,6 +78,7 @@ class Platform:
     worker: Worker
     login_worker: Worker
     scheduler: Scheduler
+    login_threads: int = 1
     limits: Limits = DEFAULT_LIMITS
     extension: type[Extension] = Extension
     volume_of: Callable[[Path], Volume | None] = volume_of

@@ -110,7 +110,7 @@ class Runtime:
             calls,
             self.snapshots,
             self.hashing,
-            Logins(member, platform.login_worker),
+            Logins(member, platform.login_worker, platform.login_threads),
         )
 
     def start(self) -> None:

@@ -192,10 +192,10 @@ class Tracing:
             span.add_event("Send raft proposal")
 
     def _hash_password(
-        self, hash_password: Callable[..., None], password: str, done: Callable[..., None]
+        self, hash_password: Callable[..., None], password: str, done: Callable[..., None], *caller: object
     ) -> None:
         span = self._current
-        hash_password(password, done if span is None else partial(self._run, span, done))
+        hash_password(password, done if span is None else partial(self._run, span, done), *caller)
 
 
 class TracedRouter(Router):

@@ -42,15 +42,17 @@ def store_with_root(backend: Backend, tokens: Tokens) -> AuthStore:
 def test_login_of_an_unknown_user_also_compares_a_password(backend: Backend) -> None:
     member = SimpleNamespace(
         state=SimpleNamespace(auth=store_with_root(backend, SimpleTokens(300, lambda: 0.0))),
+        clock=lambda: 0.0,
+        is_stopped=False,
         confirm_read=lambda done: done(None),
         log=SimpleNamespace(warn=lambda *_, **__: None),
     )
     worker, results = ImmediateWorker(), list[Result]()
     for name in ("root", "nobody"):
         request = pb.AuthenticateRequest(name=name, password="wrong")
-        Logins(cast("Any", member), worker).authenticate(request, results.append)
+        Logins(cast("Any", member), worker, 1).authenticate(request, results.append)
     assert [type(result.error) for result in results] == [AuthFailed] * 2
-    assert worker.jobs == 2
+    assert worker.jobs == 3  # that of root also with a byte order mark
 
 
 def test_signed_token_is_invalid_after_a_change_of_the_password(backend: Backend) -> None:

@@ -317,7 +317,9 @@ class FakeMember:
         else:
             action()
 
-    def hash_password(self, password: str, done: Callable[[str | None, Exception | None], None]) -> None:
+    def hash_password(
+        self, password: str, done: Callable[[str | None, Exception | None], None], caller: object
+    ) -> None:
         done("", None)
 
     def propose(self, kind: str, data: bytes, done: Done, info: AuthInfo = NO_USER) -> None:
@@ -451,7 +453,7 @@ class FakeMember:
     def downgrade(self, request: Any, done: Done) -> None:
         self._respond(request, pb.DowngradeResponse(version="3.6"), done)
 
-    def authenticate(self, request: Any, done: Done) -> None:
+    def authenticate(self, request: Any, done: Done, caller: object) -> None:
         self._respond(request, pb.AuthenticateResponse(token="abc.1"), done)
 
     def open_snapshot(self, done: Callable[[FakeSnapshot | None, Exception | None], None]) -> None:

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from etcdpy.proto.usage_pb2 import UsageRequest
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.background.usage_scans import UsageCaller
+    from etcdpy.server.logins import Caller
     from etcdpy.server.proposals import Done, RequestIds
     from etcdpy.server.report.counters import MemberMetrics
     from etcdpy.server.scheduler import Scheduler
@@ -227,11 +228,13 @@ class MemberView(RoutedMember, Protocol):
     def downgrade(self, request: rpc_pb2.DowngradeRequest, done: Done) -> None:
         """Validate, enable or cancel a downgrade. The response is a DowngradeResponse with the version."""
 
-    def authenticate(self, request: rpc_pb2.AuthenticateRequest, done: Done) -> None:
+    def authenticate(self, request: rpc_pb2.AuthenticateRequest, done: Done, caller: Caller) -> None:
         """Check a password and create a token. The response is an AuthenticateResponse with the token."""
 
-    def hash_password(self, password: str, done: Callable[[str | None, Exception | None], None]) -> None:
-        """Hash a password for a proposal. Raises PasswordTooLong, TooManyRequests."""
+    def hash_password(
+        self, password: str, done: Callable[[str | None, Exception | None], None], caller: Caller
+    ) -> None:
+        """Hash a password for a proposal. Raises PasswordTooLong."""
 
     def open_snapshot(self, done: Callable[[SnapshotSource | None, Exception | None], None]) -> None:
         """Create a snapshot of everything applied so far. `done` receives it, and must close it, or an

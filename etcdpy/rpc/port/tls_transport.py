@@ -4,6 +4,10 @@ The TLS of asyncio and uvloop hides a connection until its handshake is complete
 could be neither counted nor timed out, and the two loops behave differently. Here a connection is registered
 with the port as soon as it is accepted. OpenSSL works on two buffers in memory, one for received and one for
 outgoing data. A `Connection` is created after the handshake.
+
+A handshake takes one or two milliseconds, and thousands may start at once. So new ones wait in a
+`CallerQueue`, and those of clients that disconnect meanwhile cost nothing. Once the server has answered, the
+rest of a handshake passes that queue, so that the work already done is not lost.
 """
 
 from __future__ import annotations
@@ -14,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from etcdpy.rpc.port.connection import TURN_BYTES_MAX, TURN_FRAMES_MAX, Connection
 from etcdpy.rpc.port.tls import ClientRejected
+from etcdpy.server.caller_queue import CallerQueue
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -43,10 +48,30 @@ class TlsListener:
         self._log = log
         self._logged_second = 0
         self._logged_count = 0
+        self.waiting: CallerQueue[TlsTransport] = CallerQueue(port.loop.time)
+        """Connections whose ClientHello has not been answered."""
+        self._is_scheduled = False
 
     def new_transport(self) -> TlsTransport:
         """Return the protocol of a new connection; the factory for `create_server`."""
         return TlsTransport(self)
+
+    def enqueue(self, transport: TlsTransport) -> None:
+        """Call `transport.start_handshake` when it is its turn."""
+        peer = transport.get_extra_info("peername")
+        self.waiting.add(transport, peer[0] if isinstance(peer, tuple) else "")
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self.port.work.run(self._start_next)
+
+    def _start_next(self) -> None:
+        """Start one handshake. All of them together have only one step in the scheduler."""
+        transport = self.waiting.take() if self.waiting else None
+        self._is_scheduled = bool(self.waiting)
+        if self._is_scheduled:
+            self.port.work.add(self._start_next)
+        if transport is not None:
+            transport.start_handshake()
 
     def reject(self, peer: object, reason: str) -> None:
         """Log why a client was rejected."""
@@ -67,6 +92,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         "_closed_at",
         "_empty_records",
         "_encrypted",
+        "_has_answered",
         "_has_ended",
         "_incoming",
         "_is_reading",
@@ -75,6 +101,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         "_opened_at",
         "_outgoing",
         "_protocol",
+        "_queued_at",
         "_raw",
         "_tls",
     )
@@ -85,7 +112,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._raw: asyncio.Transport
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
-        self._tls = listener.tls.context().wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._tls: ssl.SSLObject  # created by `start_handshake`
         self._protocol: Any = None  # None during the handshake
         self._is_reading = True
         self._encrypted = b""
@@ -93,8 +120,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._is_waiting = False
         """`_continue` is scheduled, and reading is paused until then."""
         self._empty_records = 0
+        self._has_answered = False
         self._has_ended = False
-        self._opened_at = listener.port.loop.time()
+        self._opened_at = self._queued_at = listener.port.loop.time()
         self._closed_at: float | None = None
 
     # The protocol of the socket.
@@ -108,13 +136,29 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Decrypt data, or continue the handshake with it."""
         self._encrypted += data
-        if self._protocol is None:
-            # A handshake takes one or two milliseconds, and thousands may start at once.
+        if self._protocol is not None:
+            self._decrypt()
+            if len(data) >= TURN_BYTES_MAX:
+                self._continue_later(self._listener.port.loop.call_soon)
+        elif self._has_answered:
             self._continue_later(self._listener.port.work.run)
+        else:
+            # Reading goes on for a ClientHello of any usual size, because only a read notices a disconnect.
+            if len(self._encrypted) > RECORD_BYTES:
+                self._raw.pause_reading()
+            if self not in self._listener.waiting:
+                self._queued_at = self._listener.port.loop.time()
+                self._listener.enqueue(self)
+
+    def start_handshake(self) -> None:
+        """Process what has arrived of the ClientHello. Time in the queue does not count for the timeout."""
+        if self.is_closing():
             return
-        self._decrypt()
-        if len(data) >= TURN_BYTES_MAX:
-            self._continue_later(self._listener.port.loop.call_soon)
+        self._opened_at += self._listener.port.loop.time() - self._queued_at
+        if not hasattr(self, "_tls"):
+            context = self._listener.tls.context()
+            self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._continue()
 
     def _decrypt(self) -> None:
         """Decrypt whole records and pass their data to the protocol, at most `TURN_FRAMES_MAX` per turn of
@@ -186,6 +230,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
+            self._has_answered |= self._outgoing.pending > 0
             self._send()
             return
         except ssl.SSLError as error:
@@ -236,6 +281,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         else:
             if self._closed_at is None:
                 self._listener.reject(self._raw.get_extra_info("peername"), str(error or "EOF"))
+            self._listener.waiting.discard(self)
             self._listener.port.remove(self)
         self._closed_at = self._opened_at
         self._protocol = None  # a reference cycle would keep OpenSSL's buffers until a collection
@@ -244,12 +290,14 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     @property
     def idle_since(self) -> float:
-        """Loop time of the accept: there has been no request yet."""
+        """Loop time of the accept, plus the time spent in the queue: there has been no request yet."""
         return self._opened_at
 
     def tick(self, now: float) -> None:
         """Check the timeouts of the handshake and of closing."""
         limits = self._listener.port.limits
+        if self in self._listener.waiting:
+            return
         if self._closed_at is None and now >= self._opened_at + limits.handshake_seconds:
             self._reject("TLS handshake was not finished in time")
             self._raw.abort()

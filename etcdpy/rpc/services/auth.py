@@ -61,7 +61,7 @@ class Auth(Service):
     def authenticate(self, call: Call, data: bytes) -> None:
         """Check a password and respond with a token."""
         request = decode_request(pb.AuthenticateRequest, data)
-        self._member.authenticate(request, partial(self.send_result, call))
+        self._member.authenticate(request, partial(self.send_result, call), call)
 
     def user_add(self, call: Call, data: bytes) -> None:
         """Add a user, with a password that may be empty, or without one."""
@@ -101,7 +101,7 @@ class Auth(Service):
             except FAULTS as fault:
                 call.fail(to_rpc_error(fault))
 
-        self._member.hash_password(request.password, hashed)
+        self._member.hash_password(request.password, hashed, call)
 
     def _propose(self, kind: str, call: Call, data: bytes) -> None:
         self.propose(call, kind, decode_request(REQUEST_TYPES[kind], data))

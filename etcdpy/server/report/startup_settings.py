@@ -12,6 +12,7 @@ from etcdpy.config.help import build_info
 from etcdpy.durations import duration_text
 from etcdpy.redaction import hide_in_setting
 from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
+from etcdpy.server.processors import processor_count
 from etcdpy.server.runtime import NS_PER_S
 
 if TYPE_CHECKING:
@@ -25,14 +26,13 @@ def settings(config: Config, *, is_initialized: bool, local_address: str | None)
         is_initialized: whether the member has data.
         local_address: the address from which the member connects to its peers, if one is set.
     """
-    processors = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
     # etcd stores a number of revisions as a duration in nanoseconds.
     unit = 1 if config.auto_compaction_mode == "periodic" else NS_PER_S
     retention = duration_text(config.compaction_retention / unit)
     return {
         **build_info(),
         "compiled": is_compiled(),
-        "max-cpu-set": processors,
+        "max-cpu-set": processor_count(),
         "max-cpu-available": os.cpu_count(),
         "member-initialized": is_initialized,
         "name": config.name,

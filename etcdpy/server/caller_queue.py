@@ -1,0 +1,108 @@
+"""A queue for costly work that anyone can request without credentials: password hashes and TLS handshakes.
+
+Callers are grouped by a path of keys, for example address, user name and connection. At each level the groups
+take turns, and one that has not had a turn yet goes first. So a flood delays mostly its sender.
+
+Under overload the newest go first. Otherwise each caller would be served just before it gives up, and none
+would ever see its result. Every few turns belong to the oldest, so that patient callers do not starve.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import TYPE_CHECKING, Generic, TypeVar, cast
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Hashable
+
+T = TypeVar("T", bound="Hashable")
+
+# A queue that has not been empty for this time is overloaded. Few clients have a shorter timeout.
+OVERLOAD_S = 0.5
+# Consecutive turns for newcomers, after which the group that has waited longest gets one.
+NEWCOMER_TURNS_MAX = 7
+
+
+class CallerQueue(Generic[T]):
+    """Waiting items, each with the keys of its caller. `clock` returns monotonic time in seconds."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._root = _Group()
+        self._paths: dict[T, tuple[Hashable, ...]] = {}
+        self._empty_at = 0.0
+
+    def __len__(self) -> int:
+        return len(self._paths)
+
+    def __contains__(self, item: T) -> bool:
+        return item in self._paths
+
+    def add(self, item: T, *keys: Hashable) -> None:
+        """Add an item that is not in the queue. All items have the same number of keys."""
+        assert item not in self._paths, item
+        if not self._paths:
+            self._empty_at = self._clock()
+        self._paths[item] = keys
+        group = self._root
+        for key in keys:
+            group = group.members.get(key) or group.add(key, _Group())
+        group.add(item, _LEAF)
+
+    def discard(self, item: T) -> None:
+        """Remove an item if it is waiting, for example because its caller has gone."""
+        keys = self._paths.pop(item, None)
+        if keys is not None:
+            self._root.remove((*keys, item))
+
+    def take(self) -> T:
+        """Remove and return the item whose turn it is. The queue must not be empty."""
+        is_overloaded = self._clock() > self._empty_at + OVERLOAD_S
+        item = cast("T", self._root.take_turn(newest_first=is_overloaded))
+        self.discard(item)
+        return item
+
+
+class _Group:
+    """The callers with the same first keys. It exists while one of them waits.
+
+    Attributes:
+        members: the groups of the next level, in the order of their arrival or last turn.
+    """
+
+    __slots__ = ("_newcomer_turns", "_newcomers", "members")
+
+    def __init__(self) -> None:
+        self.members: OrderedDict[Hashable, _Group] = OrderedDict()
+        self._newcomers: OrderedDict[Hashable, None] = OrderedDict()
+        self._newcomer_turns = 0
+
+    def add(self, key: Hashable, member: _Group) -> _Group:
+        self.members[key] = member
+        self._newcomers[key] = None
+        return member
+
+    def remove(self, path: tuple[Hashable, ...]) -> None:
+        """Remove the item at the end of a path, and the groups that become empty."""
+        key, member = path[0], self.members[path[0]]
+        if member is not _LEAF:
+            member.remove(path[1:])
+        if not member.members:
+            del self.members[key]
+            self._newcomers.pop(key, None)
+
+    def take_turn(self, *, newest_first: bool) -> Hashable:
+        """Return the item whose turn it is."""
+        if self._newcomers and self._newcomer_turns < NEWCOMER_TURNS_MAX:
+            self._newcomer_turns += 1
+            key, _ = self._newcomers.popitem(last=newest_first)
+        else:
+            self._newcomer_turns = 0
+            key = next(iter(self.members))
+            self._newcomers.pop(key, None)
+        self.members.move_to_end(key)
+        member = self.members[key]
+        return key if member is _LEAF else member.take_turn(newest_first=newest_first)
+
+
+_LEAF = _Group()
