@@ -123,7 +123,7 @@ class MemberFlags:
     auto_maintenance: bool = flag(
         BOOL,
         True,
-        "Defragment when that frees enough space, and clear the member's quota alarm when there is room.",
+        "Defragment when that frees enough space, and clear the member's own alarm when there is room.",
     )
     compact_on_quota: bool = flag(
         BOOL, False, "Discard the oldest history when the backend nears its quota, before writes are refused."

@@ -14,7 +14,7 @@ A log may be used by one thread at a time. It appends encoded entries, of which 
 
 from __future__ import annotations
 
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
@@ -73,6 +73,8 @@ class Log:
         self._segments_max = segments_max
         # Needed segments and their descriptors, oldest first.
         self._segments: list[tuple[SegmentName, int]] = []
+        # All segments on disk. It is replaced as a whole, because another thread reads it.
+        self._names: list[SegmentName] = []
         self._runs = Runs()
         self._offset = 0
         self._written_to = 0  # the end of the zeros that were written ahead
@@ -224,6 +226,30 @@ class Log:
             self._files.close(self._segments.pop(0)[1])
         self._purge()
 
+    @property
+    def releasing_index(self) -> int:
+        """The lowest index at which a snapshot would release a segment, 0 if there is none. Thread-safe."""
+        second = self._segments[1:2]
+        return second[0][0].first_index if second else 0
+
+    def can_trim(self, kept_index: int) -> bool:
+        """Return whether `trim` would remove a segment. Thread-safe."""
+        return bool(self._segments_max) and bool(self._released(self._names, kept_index))
+
+    def trim(self, kept_index: int) -> None:
+        """Remove all released segments, except those with entries from `kept_index` on. 0 keeps none."""
+        self._remove(self._released(self._names, kept_index))
+
+    def _released(self, names: list[SegmentName], kept_index: int) -> list[SegmentName]:
+        """Return the oldest segments that no start reads, as far as they end before `kept_index`."""
+        needed, released = self._segments[:1], []
+        for position in range(len(names) - 1):
+            is_kept = 0 < kept_index < names[position + 1].first_index
+            if is_kept or not needed or names[position] >= needed[0][0]:
+                break
+            released.append(names[position])
+        return released
+
     def close(self) -> None:
         """Sync and close the files. A log that has failed is not synced."""
         try:
@@ -260,10 +286,12 @@ class Log:
             self.close()
             raise
         self._offset = len(content)
+        self._names = [name]
 
     def _recover(self, snapshot: SnapshotRecord) -> Recovered:
         files, directory = self._files, self.directory
-        names = select_segments(directory, list_segments(files, directory), snapshot.index)
+        self._names = list_segments(files, directory)
+        names = select_segments(directory, self._names, snapshot.index)
         for name in names:
             self._segments.append((name, open_locked(files, directory / str(name))))
         recovery = Recovery(snapshot)
@@ -381,6 +409,7 @@ class Log:
         prepare_segment(files, descriptor, head, self._segment_bytes)
         files.rename(prepared, self.directory / str(name))
         files.sync_directory(self.directory)
+        self._names = [*self._names, name]
         self._offset = self._written_to = len(head)
 
     def _encode_head(self, crc: int) -> bytes:
@@ -395,16 +424,20 @@ class Log:
         return head
 
     def _purge(self) -> None:
-        """Remove the oldest segments first, so that a crash leaves no gap."""
-        names = list_segments(self._files, self.directory)
+        names = self._names = list_segments(self._files, self.directory)
         surplus = len(names) - self._segments_max if self._segments_max else 0
         held_index = self.held_index  # another thread sets it
         before = [position for position, name in enumerate(names) if name.first_index <= held_index]
         if held_index and before and len(names) - before[-1] <= HELD_SEGMENTS_MAX:
             surplus = min(surplus, before[-1])
-        unneeded = [name for name in names[: max(surplus, 0)] if name < self._segments[0][0]]
+        self._remove([name for name in names[: max(surplus, 0)] if name < self._segments[0][0]])
+
+    def _remove(self, unneeded: list[SegmentName]) -> None:
+        """Remove the oldest segments first, so that a crash leaves no gap."""
         for name in unneeded:
-            self._files.remove(self.directory / str(name))
+            with suppress(FileNotFoundError):  # an operator may have made room
+                self._files.remove(self.directory / str(name))
         if unneeded:
+            self._names = self._names[len(unneeded) :]
             self._runs.remove_to(unneeded[-1])
             self._files.sync_directory(self.directory)

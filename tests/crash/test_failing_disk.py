@@ -102,9 +102,23 @@ def test_a_single_member_that_fills_its_disk_refuses_writes_and_can_be_repaired(
         assert "volume is running out of disk space" in server.log.partition("raising alarm")[0]
         client.call(pb.CompactionRequest(revision=client.delete(b"0", b"a").header.revision, physical=True))
         client.call(pb.DefragmentRequest())
-        alarm = client.call(pb.AlarmRequest()).alarms[0]
-        client.call(pb.AlarmRequest(action="DEACTIVATE", memberID=alarm.memberID, alarm=alarm.alarm))
+        for alarm in client.call(pb.AlarmRequest()).alarms:
+            client.call(pb.AlarmRequest(action="DEACTIVATE", memberID=alarm.memberID, alarm=alarm.alarm))
         client.call(puts[0])
+        assert "volume is too small" in server.log
+
+
+@pytest.mark.external
+def test_a_volume_full_of_history_is_recovered_by_a_compaction_alone(tmp_path: Path) -> None:
+    puts = [pb.PutRequest(key=b"%d" % (number % 65), value=bytes(1_000_000)) for number in range(300)]
+    with on_small_disk(tmp_path, "256m") as server, Client(server.endpoint) as client:
+        assert any(isinstance(client.outcome(put), Refusal) for put in puts)
+        client.call(pb.CompactionRequest(revision=client.range(b"0").header.revision))
+        eventually(lambda: not isinstance(client.outcome(puts[0]), Refusal))
+        for number, put in enumerate(puts[:100]):
+            revision = client.call(put).header.revision
+            if number % 10 == 0:
+                client.call(pb.CompactionRequest(revision=revision, physical=True))
 
 
 @pytest.mark.external

@@ -29,7 +29,7 @@ def full_cluster(**settings) -> SpaceCluster:
     return cluster
 
 
-def test_writes_work_within_a_minute_after_a_compaction() -> None:
+def test_writes_work_within_seconds_after_a_compaction() -> None:
     cluster = full_cluster()
     cluster.run_for(25)
     assert isinstance(cluster.put(b"key")[0].error, NoSpace)
@@ -38,7 +38,7 @@ def test_writes_work_within_a_minute_after_a_compaction() -> None:
     cluster.compact()
     began = cluster.clock.now
     cluster.run_until(lambda: not cluster.alarms())
-    assert cluster.clock.now - began < 30
+    assert cluster.clock.now - began < 5
     assert cluster.put(b"key")[0].error is None
     for action, expected in ((Action.DEFRAGMENT, 3), (Action.CLEAR_ALARM, raised)):
         assert sum(count(one, action) for one in cluster.processes) == expected

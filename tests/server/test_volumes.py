@@ -73,7 +73,7 @@ def test_volumes_that_fill_up_together_raise_the_alarm() -> None:
     assert len(cluster.alarms()) == 3
 
 
-def test_the_alarm_for_a_volume_stays_until_it_is_disarmed() -> None:
+def test_the_alarm_for_a_volume_ends_when_there_is_room_with_a_margin() -> None:
     cluster, leader = needed_leader()
     set_free(leader, 50 * MB)
     cluster.run_for(3)
@@ -86,15 +86,95 @@ def test_the_alarm_for_a_volume_stays_until_it_is_disarmed() -> None:
     assert not is_admitted(follower, PUT), "its proposal would be written to the leader's log"
     assert is_admitted(leader, pb.TxnRequest()), "it only reads"
     cluster.propose(leader, "delete_range", pb.DeleteRangeRequest(key=b"key"))
-    set_free(leader, 900 * MB)
-    cluster.run_for(25)
+    set_free(leader, 25 * MB)
+    cluster.run_for(10)
     assert cluster.cause(leader) is Cause.VOLUME
-    assert count(leader, Action.RAISE_ALARM) == 1
-    alarm = pb.AlarmRequest(action="DEACTIVATE", memberID=leader.member.member_id, alarm="NOSPACE")
-    cluster.propose(leader, "alarm", alarm)
+    set_free(leader, 900 * MB)
+    cluster.run_for(6)
+    assert [count(leader, one) for one in (Action.RAISE_ALARM, Action.CLEAR_ALARM)] == [1, 1]
     assert is_admitted(leader, PUT)
     assert is_admitted(follower, PUT)
     cluster.propose(leader, "put", PUT)
+
+
+def fill_all(cluster: SpaceCluster) -> None:
+    for process in cluster.processes:
+        set_free(process, 0)
+    cluster.run_until(lambda: len(cluster.alarms()) == 3)
+
+
+def test_the_alarm_for_a_volume_stays_while_a_reachable_member_is_full() -> None:
+    cluster = SpaceCluster()
+    fill_all(cluster)
+    *freed, full = cluster.processes
+    for process in freed:
+        set_free(process, 900 * MB)
+    cluster.run_for(8)
+    assert len(cluster.alarms()) == 3
+    set_free(full, 900 * MB)
+    cluster.run_until(lambda: not cluster.alarms())
+
+
+def test_an_alarm_that_is_set_by_hand_on_a_full_volume_stays() -> None:
+    cluster = SpaceCluster()
+    fill_all(cluster)
+    member_id = cluster.processes[0].member.member_id
+    alarm = pb.AlarmRequest(action="ACTIVATE", memberID=member_id, alarm="NOSPACE")
+    cluster.propose(cluster.elect(), "alarm", alarm)
+    for process in cluster.processes:
+        set_free(process, 900 * MB)
+    cluster.run_for(8)
+    assert cluster.alarms() == {member_id}
+
+
+def segments(process) -> int:
+    machine = process.machine
+    return sum(
+        one.endswith(".wal") for one in machine.disk.list_directory(machine.config.data_dir / "member/wal")
+    )
+
+
+def test_a_short_volume_keeps_only_the_log_that_a_start_and_the_backup_need() -> None:
+    cluster = SpaceCluster(max_wals=50)
+    for number in range(12):
+        cluster.put(b"key%d" % number, bytes(3000))
+    process = cluster.others(cluster.elect())[0]
+    before = segments(process)
+    set_free(process, 900 * MB, wal=900 * MB)
+    cluster.run_for(1)
+    assert segments(process) == before > 4
+    process.runtime.storage.unarchived_index = process.member.applied_index - 4
+    set_free(process, 900 * MB, wal=10_000)
+    cluster.run_for(1)
+    held = segments(process)
+    process.runtime.storage.unarchived_index = 0
+    cluster.put(b"key")  # the last segment may have been begun by the snapshot's record
+    cluster.run_for(1)
+    assert before > held > segments(process) == 1
+    revision = process.member.state.store.revision
+    assert cluster.restart(process).member.state.store.revision == revision
+
+
+@pytest.mark.parametrize(("keys", "is_limited"), [(3, True), (100, False)], ids=["history", "current"])
+def test_history_leaves_a_third_of_the_volume_to_the_defragmentation(keys: int, is_limited: bool) -> None:
+    cluster = SpaceCluster()
+    for process in cluster.processes:
+        process.machine.volumes = dict.fromkeys(("snap", "wal"), Volume(1, 30 * MB, 30 * MB))
+    for number in range(25):
+        cluster.put(b"key%d" % (number % keys), bytes(MB))
+    cluster.run_for(5)
+    assert bool(cluster.alarms()) == is_limited
+    cluster.compact()
+    cluster.run_for(6)
+    assert not cluster.alarms()
+
+
+@pytest.mark.parametrize(("quota", "warnings"), [(600 * MB, 0), (700 * MB, 1)])
+def test_a_quota_that_cannot_fit_is_reported_once(quota: int, warnings: int) -> None:
+    cluster = SpaceCluster(quota_backend_bytes=quota)
+    set_free(cluster.processes[0], 900 * MB)
+    cluster.run_for(1)
+    assert sum(line["msg"].startswith("quota does not fit") for line in cluster.lines) == warnings
 
 
 def test_writes_between_two_ticks_cannot_fill_the_volume() -> None:

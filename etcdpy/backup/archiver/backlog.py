@@ -301,6 +301,6 @@ class Backlog:
         volume = self._member.background.space.volumes.by_name.get(WAL)
         has_room = volume is None or volume.available_bytes > 2 * PLENTY_BYTES
         is_needed = has_room and self.notes.place is not None
-        self._environment.storage.hold_entries(
-            max(self.archived_index + 1, self.needed_from) if is_needed else 0
-        )
+        storage = self._environment.storage
+        storage.unarchived_index = max(self.archived_index + 1, self.needed_from)
+        storage.hold_entries(storage.unarchived_index if is_needed else 0)

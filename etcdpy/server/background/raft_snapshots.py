@@ -28,7 +28,7 @@ class RaftSnapshots:
         self._member = member
         self._storage = storage
         self._disk = disk
-        self._is_snapshotting = False
+        self._is_snapshotting = self._is_trimming = False
         self._snapshot_at_bytes = LOG_BYTES_MAX
 
     def maybe_snapshot(self) -> None:
@@ -41,6 +41,29 @@ class RaftSnapshots:
             behind > 0 and member.node.log_bytes > self._snapshot_at_bytes
         ):
             self._snapshot()
+
+    def trim_log(self) -> None:
+        """Remove the log's old files before `--max-wals` would, because their volume is short of space.
+
+        Only a saved snapshot releases a file, so one is written as soon as it would. Followers that lag
+        behind the remaining log get the database instead.
+        """
+        member, storage = self._member, self._storage
+        job = None if self._is_trimming else storage.trim_job()
+        if job is not None:
+            self._is_trimming = True
+            if self._disk.submit(job, self._trimmed):
+                self._trimmed(None)
+        is_useful = member.config.max_wals and 0 < storage.releasing_index <= member.applied_index
+        if is_useful and member.applied_index > storage.snapshot_index and not self._is_snapshotting:
+            self._snapshot()
+
+    def _trimmed(self, error: Exception | None) -> None:
+        self._is_trimming = False
+        if error is not None:
+            self._member.fail("failed to remove a file of the write-ahead log", error)
+        else:
+            self._member.log.info("removed old files of the write-ahead log because its volume is short")
 
     def _snapshot(self) -> None:
         """Flush the backend, then write a raft snapshot of the flushed state and truncate the log."""

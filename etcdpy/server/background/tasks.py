@@ -86,6 +86,8 @@ class BackgroundTasks:
         self.watch_delivery.tick(now)
         member.state.quota.refresh()
         self.space.tick(now)
+        if self.space.volumes.needs_log_trimmed:
+            self._snapshots.trim_log()
         if self.observer is not None:
             self.observer.tick(now)
         self._maybe_flush(now)

@@ -108,6 +108,9 @@ class RaftStorage:
     """Write-ahead log and raft snapshot files of one member.
 
     The jobs that it creates may run in another thread, so they only use what was passed to them.
+
+    Attributes:
+        unarchived_index: the first entry that a backup still needs, 0 without a backup.
     """
 
     def __init__(
@@ -116,6 +119,7 @@ class RaftStorage:
         self.log_metrics: WalMetrics = log.metrics
         self.files_metrics: SnapshotFilesMetrics = files.metrics
         self.snapshot_index = first_snapshot_index
+        self.unarchived_index = 0
         self._log = log
         self._files = files
         self._snapshots_max = snapshots_max
@@ -158,6 +162,16 @@ class RaftStorage:
     def hold_entries(self, index: int) -> None:
         """Keep the log's files with the entries from `index` on, within a limit. 0 ends that."""
         self._log.held_index = index
+
+    @property
+    def releasing_index(self) -> int:
+        """The lowest index at which a snapshot would release a file of the log, 0 if there is none."""
+        return self._log.releasing_index
+
+    def trim_job(self) -> Callable[[], None] | None:
+        """Return a job that removes the log's files that no start and no backup needs; None without any."""
+        log, index = self._log, self.unarchived_index
+        return (lambda: log.trim(index)) if log.can_trim(index) else None
 
     def snapshot_job(self, snapshot: Snapshot, on_skipped: Callable[[], None]) -> Callable[[], None]:
         """Return a job that saves a raft snapshot and releases the log segments that it covers.

@@ -5,5 +5,5 @@
 - `VolumeMonitor` measures free disk space, warns, and refuses writes that would fill it;
 - `QuotaCompaction` discards old history before the quota is reached (`--compact-on-quota`);
 - `AutoDefragmentation` rewrites the database file when that frees enough;
-- `AlarmClearing` ends the NOSPACE alarm of this member when the data fits again.
+- `AlarmClearing` ends the NOSPACE alarm of this member when its quota and its volumes have room again.
 """

@@ -1,4 +1,4 @@
-"""Clears the alarm that this member has raised for its quota, and logs the command for all other alarms."""
+"""Clears the alarm that this member has raised itself, and logs the command for all other alarms."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from etcdpy.server.apply.alarms import NOSPACE, name_of
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.own_alarm import Cause
 from etcdpy.server.space.reports import ROOM_SHARE, has_room
+from etcdpy.server.space.volumes import RESUME_BYTES_MIN
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -15,32 +16,50 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.proposals import Result
     from etcdpy.server.space.actions import Actions
+    from etcdpy.server.space.auto_defragmentation import AutoDefragmentation
     from etcdpy.server.space.own_alarm import OwnAlarm
     from etcdpy.server.space.reports import PeerSpace, SpaceReport
+    from etcdpy.server.space.volumes import VolumeMonitor
 
 COMMAND = "etcdpyctl alarm disarm"
 # The data must have fitted for so long. Scripts that compact, defragment and disarm expect to find the alarm,
 # and a client that repeats a request which never fits must not switch it on and off all the time.
+# Neither applies once the member's own defragmentation has made the room.
 ROOM_S_MIN = 20.0
-RETRY_S = 2.0
+# The same for a volume. A defragmentation that is due starts within this time.
+VOLUME_ROOM_S_MIN = 5.0
+RETRY_S = 0.5
 
 
 class AlarmClearing:
-    """Clears the alarm when every member that can be reached is below `ROOM_SHARE` of its quota.
+    """Clears the alarm when every member that can be reached has room.
+
+    After an alarm for the quota, each must be below `ROOM_SHARE` of its quota. After one for a volume, each
+    must have free space with a margin, and be below its quota.
 
     Args:
         scale: factor of all waiting times.
     """
 
     def __init__(
-        self, member: Member, peers: PeerSpace, alarm: OwnAlarm, actions: Actions, scale: float
+        self,
+        member: Member,
+        peers: PeerSpace,
+        alarm: OwnAlarm,
+        volumes: VolumeMonitor,
+        defragmentation: AutoDefragmentation,
+        actions: Actions,
+        scale: float,
     ) -> None:
         self._member = member
         self._peers = peers
         self._alarm = alarm
+        self._volumes = volumes
+        self._defragmentation = defragmentation
         self._actions = actions
         self._scale = scale
-        self._due_at: float | None = None
+        self._room_since: float | None = None
+        self._retry_at = 0.0
         self._is_busy = False
         # The last reason in the log for each alarm.
         self._logged: dict[tuple[int, int], str] = {}
@@ -48,20 +67,41 @@ class AlarmClearing:
     def tick(self, now: float) -> None:
         member, state = self._member, self._member.state
         if not state.alarms.active:
-            self._due_at = None
+            self._room_since = None
             self._logged.clear()
             return
         for alarm, member_id in sorted(state.alarms.active):
             if reason := self._why_it_stays(alarm, member_id):
                 self._log_stays(alarm, member_id, reason)
-        is_own = member.config.auto_maintenance and self._alarm.cause is Cause.QUOTA
-        if not is_own or not has_room(state.backend.live_bytes, state.quota.limit_bytes):
-            self._due_at = None
-        elif self._due_at is None:
-            self._due_at = now + ROOM_S_MIN * self._scale
-        elif now >= self._due_at and not self._is_busy and self._may_clear():
+        if not member.config.auto_maintenance or not self._has_room(state.backend.live_bytes):
+            self._room_since = None
+        elif self._room_since is None:
+            self._room_since = now
+        elif self._has_waited(now, self._room_since) and not self._is_busy and self._may_clear():
             self._is_busy = True
             self._peers.fetch_space(self._check_peers, needs_size=True)
+
+    def _has_waited(self, now: float, room_since: float) -> bool:
+        wait_s = VOLUME_ROOM_S_MIN if self._alarm.cause is Cause.VOLUME else ROOM_S_MIN
+        is_over = now >= room_since + wait_s * self._scale or self._defragmentation.finished_at > room_since
+        return is_over and now >= self._retry_at
+
+    def _has_room(self, size_bytes: int) -> bool:
+        """Return whether the cause of this member's own alarm is gone, if its database has this size."""
+        state, cause = self._member.state, self._alarm.cause
+        if cause is Cause.VOLUME:
+            is_settled = not state.store.compactor.is_pending
+            return (
+                is_settled
+                and self._volumes.has_room_to_resume
+                and self._fits(size_bytes, state.quota.limit_bytes)
+            )
+        return cause is Cause.QUOTA and self._fits(size_bytes, state.quota.limit_bytes)
+
+    def _fits(self, size_bytes: int, quota_bytes: int) -> bool:
+        if self._alarm.cause is Cause.VOLUME and size_bytes < quota_bytes:
+            return True
+        return has_room(size_bytes, quota_bytes)
 
     def _why_it_stays(self, alarm: int, member_id: int) -> str:
         """Return why this member will not clear an alarm, "" if it may."""
@@ -69,10 +109,7 @@ class AlarmClearing:
             return "only an operator can decide that the data is repaired"
         if member_id != self._member.member_id:
             return "it is not the alarm of this member"
-        cause = self._alarm.cause
-        if cause is Cause.VOLUME:
-            return "it was raised for a full volume; free some space first"
-        if cause is Cause.OPERATOR:
+        if self._alarm.cause is Cause.OPERATOR:
             return "it was set by hand, or its cause is unknown"
         return "" if self._member.config.auto_maintenance else "--auto-maintenance is off"
 
@@ -88,10 +125,13 @@ class AlarmClearing:
             )
 
     def _may_clear(self) -> bool:
-        state = self._member.state
-        return self._alarm.cause is Cause.QUOTA and has_room(
-            state.backend.quota_bytes, state.quota.limit_bytes
-        )
+        backend = self._member.state.backend
+        # On a short volume, new writes would take the room of a defragmentation's copy.
+        is_copying = backend.is_defragmenting or self._defragmentation.is_busy
+        return self._has_room(backend.quota_bytes) and not (is_copying and self._is_for_short_volume())
+
+    def _is_for_short_volume(self) -> bool:
+        return self._alarm.cause is Cause.VOLUME and self._volumes.writable_bytes is not None
 
     def _check_peers(self, reports: Mapping[int, SpaceReport | None]) -> None:
         for member_id, report in sorted(reports.items()):
@@ -99,8 +139,10 @@ class AlarmClearing:
                 continue
             if report.size_bytes is None:
                 reason = f"the size of member {member_id:x} cannot be read from /metrics at its client URLs"
-            elif not has_room(report.size_bytes, report.quota_bytes):
+            elif not self._fits(report.size_bytes, report.quota_bytes):
                 reason = f"member {member_id:x} is not below {ROOM_SHARE:.0%} of its quota yet"
+            elif self._alarm.cause is Cause.VOLUME and _is_short_of_disk(report):
+                reason = f"the volume of member {member_id:x} is still full"
             else:
                 continue
             self._log_stays(NOSPACE, self._member.member_id, reason)
@@ -118,15 +160,18 @@ class AlarmClearing:
     def _cleared(self, result: Result) -> None:
         self._end()
         if result.error is None:
-            state, self._due_at = self._member.state, None
+            state, self._room_since = self._member.state, None
             self._actions.record(
                 Action.CLEAR_ALARM,
-                f"every reachable member is below {ROOM_SHARE:.0%} of its quota",
+                "every reachable member has room",
                 size_bytes=state.backend.quota_bytes,
                 quota_size_bytes=state.quota.limit_bytes,
             )
 
     def _end(self) -> None:
         self._is_busy = False
-        if self._due_at is not None:
-            self._due_at = max(self._due_at, self._member.clock() + RETRY_S * self._scale)
+        self._retry_at = self._member.clock() + RETRY_S * self._scale
+
+
+def _is_short_of_disk(report: SpaceReport) -> bool:
+    return report.writable_bytes is not None and report.writable_bytes < RESUME_BYTES_MIN

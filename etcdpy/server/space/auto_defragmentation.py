@@ -7,12 +7,14 @@ start while another one works.
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING
 
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.background.defragmentation import defragment
 from etcdpy.server.space.actions import Action
+from etcdpy.server.space.own_alarm import Cause
 from etcdpy.server.space.reports import ROOM_SHARE, has_room
 
 if TYPE_CHECKING:
@@ -21,7 +23,9 @@ if TYPE_CHECKING:
     from etcdpy.backend import BackendError
     from etcdpy.server.member import Member
     from etcdpy.server.space.actions import Actions
+    from etcdpy.server.space.own_alarm import OwnAlarm
     from etcdpy.server.space.reports import PeerSpace, SpaceReport
+    from etcdpy.server.space.volumes import VolumeMonitor
 
 # A defragmentation is due if it frees this share of the file, and at least these bytes,
 FILE_SHARE_MIN = 0.45
@@ -29,6 +33,8 @@ FILE_BYTES_MIN = 8 << 20
 # or if the counted size is above this share of the quota, and it frees that share of the quota.
 NEAR_QUOTA_SHARE = 0.8
 QUOTA_SHARE_MIN = 0.1
+# During the alarm for a full volume, this share of the file is enough.
+FULL_FILE_SHARE_MIN = 0.1
 
 CHECK_S = 1.0
 # The gain must last so long, because new writes may fill the free pages again. Less when it is urgent.
@@ -52,14 +58,26 @@ class AutoDefragmentation:
 
     Attributes:
         is_busy: whether one is running, or about to start.
+        finished_at: when the last successful one ended.
     """
 
-    def __init__(self, member: Member, peers: PeerSpace, actions: Actions, scale: float) -> None:
+    def __init__(
+        self,
+        member: Member,
+        peers: PeerSpace,
+        alarm: OwnAlarm,
+        volumes: VolumeMonitor,
+        actions: Actions,
+        scale: float,
+    ) -> None:
         self._member = member
         self._peers = peers
+        self._alarm = alarm
+        self._volumes = volumes
         self._actions = actions
         self._scale = scale
         self.is_busy = False
+        self.finished_at = -math.inf
         self._check_at = 0.0
         self._due_since: float | None = None
         self._last_due_at = 0.0
@@ -79,11 +97,13 @@ class AutoDefragmentation:
         self._last_due_at = now
         if self._due_since is None:
             self._due_since = now
-        if self._is_urgent():
+        if self._is_urgent() or self._frees_full_volume():
             start_at = max(self._due_since + URGENT_SETTLE_S * self._scale, self._urgent_paused_until)
         else:
             start_at = max(self._due_since + SETTLE_S * self._scale, self._paused_until)
-        if now >= start_at + self._turn_s() and self._is_idle():
+        if not self._member.state.alarms.is_active(NOSPACE):  # otherwise turns would prolong the outage
+            start_at += self._turn_s()
+        if now >= start_at and self._is_idle():
             self.is_busy = True  # two members that ask at the same time both wait
             self._peers.fetch_space(self._start, needs_size=False)
 
@@ -96,7 +116,7 @@ class AutoDefragmentation:
                 f"the database is at {size / quota:.0%} of its quota, and {human_bytes(gain)} of it are free"
             )
         gain = backend.size_bytes - backend.defragmented_bytes
-        if gain >= max(FILE_SHARE_MIN * backend.size_bytes, FILE_BYTES_MIN):
+        if gain >= max(FILE_SHARE_MIN * backend.size_bytes, FILE_BYTES_MIN) or self._frees_full_volume():
             return f"about {human_bytes(gain)} of the file's {human_bytes(backend.size_bytes)} are free"
         return ""
 
@@ -109,6 +129,14 @@ class AutoDefragmentation:
         if state.alarms.is_active(NOSPACE):
             return has_room(live, quota)
         return live < (ROOM_SHARE - QUOTA_SHARE_MIN) * quota
+
+    def _frees_full_volume(self) -> bool:
+        """Return whether this member's volume has stopped the writes, and a defragmentation would help."""
+        if self._alarm.cause is not Cause.VOLUME or not self._volumes.has_room_for_copy:
+            return False
+        backend = self._member.state.backend
+        gain = backend.size_bytes - backend.defragmented_bytes
+        return gain >= max(FULL_FILE_SHARE_MIN * backend.size_bytes, FILE_BYTES_MIN)
 
     def _turn_s(self) -> float:
         member = self._member
@@ -139,6 +167,8 @@ class AutoDefragmentation:
     def _end(self, started_at: float, error: BackendError | None) -> None:
         now = self._member.clock()
         self.is_busy, self._due_since = False, None
+        if error is None:
+            self.finished_at = now
         self._pause_s = min(max(2 * self._pause_s, PAUSE_S_MIN * self._scale), PAUSE_S_MAX * self._scale)
         self._paused_until = now + self._pause_s
         self._urgent_paused_until = (

@@ -1,6 +1,6 @@
 """Raises the NOSPACE alarm of this member, and remembers why it is active.
 
-A member may clear only an alarm that it has raised for its quota, but in etcd's buckets an alarm that was set
+A member may clear only an alarm that it has raised itself, but in etcd's buckets an alarm that was set
 by hand looks the same. So the member puts the cause into the request id of its own proposals, in place of the
 high bits of the time. It recognises them whenever it applies them, also after a crash, and stores the cause
 in the same batch, in a bucket that no other member sees. After a snapshot from the leader the cause is

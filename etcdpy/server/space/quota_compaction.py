@@ -68,6 +68,14 @@ class HistorySearch:
         self._marks: list[tuple[int, int]] = []
         self._revision = 0
 
+    def is_for(self, store: Store) -> bool:
+        """Return False if a received snapshot or a compaction has made the search obsolete."""
+        return self.store is store and self.compact_revision == store.compact_revision
+
+    def extend(self) -> None:
+        """Continue a search that has ended with the revisions since then."""
+        self._position, self.last_revision = encode_main(self.last_revision + 1), self.store.revision
+
     def step(self, rows_max: int) -> bool:
         """Read some links and their records. Return whether there are more."""
         backend, start_bytes = self.store.backend, self.freed_bytes
@@ -168,8 +176,8 @@ class QuotaCompaction:
     def _step(self) -> bool:
         search, store = self._search, self._member.state.store
         assert search is not None, "no search is running"
-        if search.store is not store or search.compact_revision != store.compact_revision:
-            self._search, self._is_busy = None, False  # a snapshot or another compaction has come first
+        if not search.is_for(store):
+            self._search, self._is_busy = None, False
         elif search.step(self._member.scheduler.rows_max):
             return True
         else:

@@ -28,8 +28,12 @@ class Space:
         self.actions = Actions(member.log)
         self.alarm = OwnAlarm(member)
         self.volumes = VolumeMonitor(member, storage, peers, self.alarm, self.actions, platform.volume_of)
-        self._clearing = AlarmClearing(member, peers, self.alarm, self.actions, scale)
-        self._defragmentation = AutoDefragmentation(member, peers, self.actions, scale)
+        self._defragmentation = AutoDefragmentation(
+            member, peers, self.alarm, self.volumes, self.actions, scale
+        )
+        self._clearing = AlarmClearing(
+            member, peers, self.alarm, self.volumes, self._defragmentation, self.actions, scale
+        )
         self._compaction = (
             QuotaCompaction(member, self.actions, scale) if member.config.compact_on_quota else None
         )

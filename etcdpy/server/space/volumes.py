@@ -6,6 +6,8 @@ then refuse writes before they propose them, because entries that fail when appl
 
 Deletes and compactions continue during an alarm, but need room too. A delete that is too large is refused,
 and a compaction takes smaller steps. If the database cannot be written all the same, see `WaitingFlush`.
+
+Before any of that, the log gives up its old files. `HistoryLimit` keeps room for a defragmentation.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from etcdpy.server.apply.quota import estimate_size
 from etcdpy.server.errors import NoRoomToDelete
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.delete_size import estimate_delete
+from etcdpy.server.space.history_limit import COPY_SHARE, HistoryLimit, database_bytes_max
 from etcdpy.server.space.own_alarm import Cause
 from etcdpy.server.space.waiting_flush import WaitingFlush
 from etcdpy.server.startup.bootstrap import layout
@@ -68,6 +71,14 @@ AMPLE_KEY_BYTES = 1000
 # Removing a record copies up to two pages, and LMDB reuses the old ones only some flushes later.
 REMOVAL_BYTES = 8 * 4096
 REMOVALS_MIN = 16
+# The log is trimmed when less than so many segments would be left beside a copy of the database.
+FREE_SEGMENTS_MIN = 2.5
+# The smallest volume has room for two segments, and for a quarter of its size and the copy of that.
+VOLUME_SEGMENTS_MIN = 4
+# After an alarm, writes resume when requests of this share of the volume fit.
+RESUME_SHARE = 0.01
+RESUME_BYTES_MIN = 2 << 20
+RESUME_BYTES_MAX = 64 << 20
 
 
 class VolumeMonitor:
@@ -77,6 +88,7 @@ class VolumeMonitor:
         by_name: the volumes whose size is known.
         writable_bytes: the size of the requests for which there is room, None if there is plenty.
         removals_max: how many records a compaction may remove between two flushes.
+        needs_log_trimmed: whether the log should keep only the files that are needed.
     """
 
     def __init__(
@@ -99,6 +111,9 @@ class VolumeMonitor:
         self.by_name: dict[str, Volume] = {}
         self.writable_bytes: int | None = None
         self.removals_max = sys.maxsize
+        self.needs_log_trimmed = False
+        self._history_limit = HistoryLimit(member)
+        self._are_sizes_checked = False
         self._waiting_flush = WaitingFlush(member)
         self._warnings: dict[str, tuple[float, int]] = {}  # time and free space of the last one
         self._copy_gives_way = False  # whether a running defragmentation fails before room is missing
@@ -113,6 +128,8 @@ class VolumeMonitor:
         member = self._member
         writable = self._measure()
         self._warn(now)
+        if len(self.by_name) == len(self._directories):
+            self._check_sizes(self.by_name[DATA], self.by_name[WAL])
         if writable is not None and writable > SPARE_BYTES:
             member.state.backend.keep_spare()
         has_other_alarm = any(member_id != member.member_id for _, member_id in member.state.alarms.active)
@@ -137,6 +154,19 @@ class VolumeMonitor:
         member.is_short_of_disk = self._is_needed or self._is_peer_full()
         if self._is_needed and writable is not None and writable < 0 and not self._copy_gives_way:
             self._raise_alarm()
+
+    @property
+    def has_room_to_resume(self) -> bool:
+        """Whether the volumes have so much room that writes would not raise the alarm again at once."""
+        size = self.by_name[DATA].size_bytes if DATA in self.by_name else 0
+        margin = min(max(RESUME_SHARE * size, RESUME_BYTES_MIN), RESUME_BYTES_MAX)
+        return self.writable_bytes is None or self.writable_bytes >= margin
+
+    @property
+    def has_room_for_copy(self) -> bool:
+        """Whether a defragmentation would fit now."""
+        data = self.by_name.get(DATA)
+        return data is not None and data.available_bytes > self._member.state.backend.defragmented_bytes
 
     def admit(self, request: SizedRequest) -> bool:
         """Return whether there is room for a new request. If not, propose the alarm."""
@@ -196,17 +226,19 @@ class VolumeMonitor:
             self.writable_bytes = None
             return None
         reserve = min(max(int(RESERVE_SHARE * data.size_bytes), RESERVE_BYTES_MIN), RESERVE_BYTES_MAX)
-        if min(data.available_bytes, wal.available_bytes) > PLENTY_BYTES:
+        is_shared, (left, segment) = data.device == wal.device, self._storage.segment_room
+        history_room = self._history_limit.room_bytes(data.size_bytes, segment if is_shared else 0)
+        history_room = sys.maxsize if history_room is None else history_room
+        if min(data.available_bytes, wal.available_bytes, history_room) > PLENTY_BYTES:
             backend.keep_free(PLENTY_BYTES // 2)
             self.writable_bytes = None
             return None
         # Free pages replace a part of the reserve, so that writes can continue after a compaction.
         compacted = backend.quota_bytes - backend.live_bytes
         reserve -= min(backend.size_bytes - backend.size_in_use_bytes, compacted, reserve // 2)
-        pending, is_shared = member.pending_bytes, data.device == wal.device
+        pending = member.pending_bytes
         unwritten = backend.growth_bytes + FILE_FACTOR * pending
         room = data.available_bytes - reserve - unwritten
-        left, segment = self._storage.segment_room
         # After a full segment the next one is being made, and may already be missing from the free space.
         log_room = (left if left > 0 else segment) - pending - int(LOG_RESERVE_SHARE * segment)
         if is_shared:
@@ -214,6 +246,7 @@ class VolumeMonitor:
         else:
             log_room += wal.available_bytes // segment * segment
             writable = min(room // FILE_FACTOR, log_room)
+        writable = min(writable, (history_room - unwritten) // FILE_FACTOR)
         if self._alarm.cause is Cause.VOLUME:  # a defragmentation may use the reserve now
             backend.keep_free(unwritten)
             self._copy_gives_way = False
@@ -223,6 +256,32 @@ class VolumeMonitor:
             self._copy_gives_way = backend.is_defragmenting and (is_shared or log_room > 0)
         self.writable_bytes = writable
         return writable
+
+    def _check_sizes(self, data: Volume, wal: Volume) -> None:
+        """Set `needs_log_trimmed`. The first time, also warn if a volume is too small for this member."""
+        member, segment = self._member, self._storage.segment_room[1]
+        is_shared, quota = data.device == wal.device, member.state.quota.limit_bytes
+        copy = min(member.state.backend.size_bytes, COPY_SHARE * data.size_bytes) if is_shared else 0
+        self.needs_log_trimmed = wal.available_bytes - copy < FREE_SEGMENTS_MIN * segment
+        if self._are_sizes_checked:
+            return
+        self._are_sizes_checked = True
+        if wal.size_bytes < VOLUME_SEGMENTS_MIN * segment:
+            member.log.warn(
+                "volume is too small for the write-ahead log; writes may stop for good",
+                path=str(self._directories[WAL]),
+                size=human_bytes(wal.size_bytes),
+                minimum_size=human_bytes(VOLUME_SEGMENTS_MIN * segment),
+            )
+        quota_max = database_bytes_max(data.size_bytes, segment if is_shared else 0)
+        if quota > quota_max:
+            member.log.warn(
+                "quota does not fit on the volume; enlarge the volume or lower --quota-backend-bytes",
+                path=str(self._directories[DATA]),
+                size=human_bytes(data.size_bytes),
+                quota_size_bytes=quota,
+                largest_quota_bytes=max(quota_max, 0),
+            )
 
     def _warn(self, now: float) -> None:
         quota, segment = self._member.state.quota.limit_bytes, self._storage.segment_room[1]

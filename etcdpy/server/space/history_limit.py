@@ -1,0 +1,71 @@
+"""Keeps history from taking the part of the volume that the recovery after a compaction needs.
+
+A compaction frees no space on the volume, and may free few whole pages. Only a defragmentation does, and its
+copy needs room beside the file. So history may not grow into the last third of the volume. The limit does not
+apply to current values, because a compaction could not free them.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.server.space.quota_compaction import HistorySearch
+
+if TYPE_CHECKING:
+    from etcdpy.server.member import Member
+    from etcdpy.server.scheduler import Job
+
+# Enough for the copy of a quarter of the volume, the reserve, and what the file system keeps for itself.
+COPY_SHARE = 1 / 3
+# The limit applies if at least this share of the data is history.
+HISTORY_SHARE_MIN = 1 / 3
+# The history is measured once the database has this share of the limit.
+MEASURE_SHARE = 0.5
+# A volume below so many log segments has no room to spare.
+VOLUME_SEGMENTS_MIN = 3
+
+
+def database_bytes_max(volume_bytes: int, log_bytes: int) -> int:
+    """Return how large a database may grow by its history, on a volume that also has so much log."""
+    return int((1 - COPY_SHARE) * volume_bytes) - log_bytes
+
+
+class HistoryLimit:
+    """Measures the history of a database that is large for its volume, in steps of the scheduler."""
+
+    def __init__(self, member: Member) -> None:
+        self._member = member
+        self._search: HistorySearch | None = None
+        self._job: Job | None = None
+        self._is_running = False
+
+    def room_bytes(self, volume_bytes: int, log_bytes: int) -> int | None:
+        """Return how much the database may still grow, None if the limit does not apply."""
+        backend, limit = self._member.state.backend, database_bytes_max(volume_bytes, log_bytes)
+        if volume_bytes < VOLUME_SEGMENTS_MIN * log_bytes or backend.size_bytes < MEASURE_SHARE * limit:
+            return None
+        history, live = self._measure(volume_bytes), backend.live_bytes
+        if history < HISTORY_SHARE_MIN * live or live - history > COPY_SHARE * volume_bytes:
+            return None
+        return limit - backend.size_in_use_bytes
+
+    def _measure(self, volume_bytes: int) -> int:
+        """Return the bytes of history that were found so far, and search the revisions since then."""
+        store, search = self._member.state.store, self._search
+        if search is None or not search.is_for(store):
+            search = self._search = HistorySearch(store, volume_bytes)
+        elif not self._is_running and search.last_revision < store.revision:
+            search.extend()
+        else:
+            return search.freed_bytes
+        if self._job is None:
+            self._job = self._member.scheduler.job("history_size", self._step, lambda: int(self._is_running))
+        self._is_running = True
+        self._job.wake()
+        return search.freed_bytes
+
+    def _step(self) -> bool:
+        member, search = self._member, self._search
+        assert search is not None, "no search has begun"
+        self._is_running = search.is_for(member.state.store) and search.step(member.scheduler.rows_max)
+        return self._is_running
