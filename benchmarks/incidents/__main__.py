@@ -8,10 +8,10 @@ could not run on this machine.
 
 import sys
 
-from . import large, leases, peers, store
+from . import large, leases, peers, store, volumes
 from .runner import main
 
-INCIDENTS = (*leases.INCIDENTS, *peers.INCIDENTS, *store.INCIDENTS, *large.INCIDENTS)
+INCIDENTS = (*leases.INCIDENTS, *peers.INCIDENTS, *store.INCIDENTS, *large.INCIDENTS, *volumes.INCIDENTS)
 
 if __name__ == "__main__":
     sys.exit(main(INCIDENTS, __doc__))
