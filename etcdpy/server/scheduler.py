@@ -3,7 +3,8 @@
 A member has one event loop, so a long step would stop heartbeats, renewals and health checks. Work that grows
 with the data is therefore done in steps, each of which visits about `rows_max` rows. In one iteration of the
 event loop, the scheduler runs the steps of one kind of work for `SLICE_S`. The kinds take turns. Everything
-else, such as raft messages and renewals, runs in each iteration.
+else, such as raft messages and renewals, runs in each iteration. Within a kind, users take turns, and so do
+the connections of each user: a flood delays mostly its sender.
 
 A request takes several iterations, for example to be read, forwarded and answered. So a full slice is
 followed by some *free iterations*, in which the scheduler runs no slice. The request then waits for one slice
@@ -28,8 +29,22 @@ FREE_SHARE: Final = 1 / 3
 # takes five to ten milliseconds, reading them one.
 ROWS_MAX: Final = 1024
 
-# The kind of the steps that belong to one call of a client, such as those of a large range.
+# The kinds of the steps that belong to one call of a client. The later steps of a large range are a kind of
+# their own, so that a small range does not wait for one step of each large one.
 CALLS: Final = "calls"
+LONG_CALLS: Final = "long_calls"
+
+
+class Lane:
+    """One connection in the scheduler. Its steps of one kind run in the order of their arrival.
+
+    Attributes:
+        user: lanes with the same user share one turn. Empty if unknown.
+    """
+
+    def __init__(self) -> None:
+        self.user = ""
+        self.waiting_steps = 0
 
 
 class Work:
@@ -37,19 +52,58 @@ class Work:
 
     Attributes:
         name: its label in metrics and log lines.
+        size: the number of waiting steps.
         backlog: returns how many items wait, such as calls, entries or watchers.
         busy_s: the time that its steps have taken so far.
     """
 
     def __init__(self, name: str, backlog: Callable[[], int] | None = None) -> None:
         self.name = name
-        self.steps: deque[Callable[[], None]] = deque()
-        self.backlog: Callable[[], int] = backlog or self.steps.__len__
+        self.size = 0
+        self.backlog: Callable[[], int] = backlog or (lambda: self.size)
         self.busy_s = 0.0
+        self._own_lane = Lane()
+        # The lanes with steps, by their user or else by themselves, and the order of these keys' turns.
+        self._lanes: dict[object, deque[Lane]] = {}
+        self._turns: deque[object] = deque()
+        self._steps: dict[Lane, deque[Callable[[], None]]] = {}
+
+    def add(self, step: Callable[[], None], lane: Lane | None = None) -> None:
+        """Queue a step. Those without a lane share one."""
+        lane = self._own_lane if lane is None else lane
+        if lane not in self._steps:
+            self._steps[lane] = deque()
+            key: object = lane.user or lane
+            if key not in self._lanes:
+                self._lanes[key] = deque()
+                self._turns.append(key)
+            self._lanes[key].append(lane)
+        self._steps[lane].append(step)
+        lane.waiting_steps += 1
+        self.size += 1
+
+    def take(self) -> Callable[[], None]:
+        """Remove and return the step whose turn it is."""
+        key = self._turns.popleft()
+        lanes = self._lanes[key]
+        lane = lanes.popleft()
+        steps = self._steps[lane]
+        step = steps.popleft()
+        lane.waiting_steps -= 1
+        self.size -= 1
+        if steps:
+            lanes.append(lane)
+        else:
+            del self._steps[lane]
+        if lanes:
+            self._turns.append(key)
+        else:
+            del self._lanes[key]
+        return step
 
 
 class Scheduler:
-    """Gives the kinds of long work their turns. Steps of one kind run in the order of their arrival.
+    """Gives the kinds of long work their turns.
 
     Args:
         call_soon: schedules a callback in the next iteration of the event loop.
@@ -75,7 +129,8 @@ class Scheduler:
         self.rows_max = rows_max
         self.guard: Callable[[Callable[[], None]], None] = _call
         self._calls = Work(CALLS)
-        self.kinds = [self._calls]
+        self._long_calls = Work(LONG_CALLS)
+        self.kinds = [self._calls, self._long_calls]
         self._turns: deque[Work] = deque()
         self._is_scheduled = False
         self._spent_s = 0.0  # by `run` since the last slice
@@ -90,15 +145,15 @@ class Scheduler:
         self.kinds.append(work)
         return Job(self, work, step)
 
-    def add(self, step: Callable[[], None]) -> None:
-        """Run the step of a call in a later iteration."""
-        self.enqueue(self._calls, step)
+    def add(self, step: Callable[[], None], lane: Lane | None = None) -> None:
+        """Run the step of a call in a later iteration. With a lane, it counts as a step of a long call."""
+        self.enqueue(self._calls if lane is None else self._long_calls, step, lane)
 
-    def run(self, step: Callable[[], None]) -> None:
+    def run(self, step: Callable[[], None], lane: Lane | None = None) -> None:
         """Run the step of a call now, or later if other calls are waiting or have used up their time."""
         calls = self._calls
-        if calls.steps or self._spent_s > self._slice_s:
-            self.enqueue(calls, step)
+        if calls.size or self._spent_s > self._slice_s:
+            self.enqueue(calls, step, lane)
             return
         began = self._clock()
         try:
@@ -111,11 +166,11 @@ class Scheduler:
                 self.note(CALLS, took_s)
                 self._schedule()
 
-    def enqueue(self, work: Work, step: Callable[[], None]) -> None:
+    def enqueue(self, work: Work, step: Callable[[], None], lane: Lane | None = None) -> None:
         """Run a step in a later iteration, when its kind has its turn."""
-        if not work.steps and work not in self._turns:
+        if not work.size and work not in self._turns:
             self._turns.append(work)
-        work.steps.append(step)
+        work.add(step, lane)
         self._schedule()
 
     def note(self, name: str, took_s: float) -> None:
@@ -145,8 +200,8 @@ class Scheduler:
             self._schedule()
             return
         try:
-            while work.steps:
-                work.steps.popleft()()
+            while work.size:
+                work.take()()
                 if self._clock() - began >= self._slice_s:
                     break
         finally:
@@ -156,7 +211,7 @@ class Scheduler:
             self._free_iterations = FREE_ITERATIONS_MAX if took_s >= self._slice_s else 0
             self._free_until = began + took_s + FREE_SHARE * self._slice_s
             self._turns.popleft()
-            if work.steps:
+            if work.size:
                 self._turns.append(work)
             if self._turns:
                 self._schedule()
@@ -172,7 +227,7 @@ class Job:
 
     def wake(self) -> None:
         """Schedule the next step, unless it is scheduled already."""
-        if not self._work.steps:
+        if not self._work.size:
             self._scheduler.enqueue(self._work, self._run_guarded)
 
     def _run_guarded(self) -> None:

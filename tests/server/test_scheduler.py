@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from etcdpy.server.scheduler import FREE_ITERATIONS_MAX, SLICE_S, Scheduler
+from etcdpy.server.scheduler import FREE_ITERATIONS_MAX, SLICE_S, Lane, Scheduler
 
 
 class Loop:
@@ -54,7 +54,7 @@ def test_kinds_share_the_time_and_one_alone_gets_all_of_it():
         loop.scheduler.add(loop.step("c", SLICE_S * 0.4))
     loop.scheduler.job("long", loop.step("L", times=4), int).wake()
     assert loop.iterations() == ["ccc", "L", "ccc", "L", "L", "L"]
-    assert [work.busy_s / SLICE_S for work in loop.scheduler.kinds] == pytest.approx([2.4, 8])
+    assert [work.busy_s / SLICE_S for work in loop.scheduler.kinds] == pytest.approx([2.4, 0, 8])
     assert loop.scheduler.take_longest() == ("long", pytest.approx(2 * SLICE_S))
     assert loop.scheduler.take_longest() == ("", 0.0)
 
@@ -100,3 +100,21 @@ def test_a_failed_step_does_not_stop_later_steps():
     with pytest.raises(ZeroDivisionError):
         loop.callbacks.pop()()
     assert loop.iterations() == ["a"]
+
+
+def test_users_take_turns_and_so_do_the_connections_of_each():
+    loop = Loop()
+    lanes = {name: Lane() for name in "abcd"}
+    lanes["a"].user = lanes["b"].user = "flooder"
+    for name, count in {"a": 3, "b": 3, "c": 2, "d": 1}.items():
+        for _ in range(count):
+            loop.scheduler.add(loop.step(name), lanes[name])
+    assert "".join(loop.iterations()) == "acdbcabab"
+
+
+def test_first_step_of_a_call_does_not_wait_for_the_steps_of_long_calls():
+    loop = Loop()
+    for name in "abc":
+        loop.scheduler.add(loop.step(name), Lane())
+    loop.scheduler.run(loop.step("small"), Lane())
+    assert loop.done == ["small"]
