@@ -49,6 +49,7 @@ Methods for the layer above
 - ``engine.is_open(id)``: whether anything can still be sent on a stream.
 - ``engine.pause_reading(id)``, ``engine.resume_reading(id)``: stop and restart the peer's sending on one
   stream.
+- ``engine.expect(id, size)``, ``engine.set_first_window(size)``: decide how much the peer may send.
 - ``engine.shutdown(now)``, then ``engine.drained``: graceful shutdown. ``engine.close(code, reason)``: at
   once.
 - ``engine.closed``, ``engine.fault``, ``engine.open_streams``: the state of the connection.
@@ -56,10 +57,12 @@ Methods for the layer above
 Sending methods return False if the stream is gone. A response that ends before its request resets the stream
 with NO_ERROR. The receive window is returned before the handler is called; a handler that cannot keep up
 calls ``pause_reading``. A stream with more than ``Limits.writable_bytes`` queued is choked; ``on_writable``
-is called when it no longer is.
+is called when it no longer is. The engine queues whatever it is given: the layer above limits that, with the
+help of a `QueueMemory` that all connections share.
 
 Modules: `engine` (receiving) and `sender` (sending), `frames` (layout), `huffman` and `hpack` (compression),
-`headers` (validation), `request_cache` (repeated requests), `stream_states`, `keepalive` (PING), `limits`.
+`headers` (validation), `request_cache` (repeated requests), `stream_states`, `keepalive` (PING), `limits`,
+`receive_windows`, `queue_memory`, `stalls` (peers that do not read).
 """
 
 from etcdpy.http2.engine import Engine
@@ -69,11 +72,13 @@ from etcdpy.http2.handler import Handler
 from etcdpy.http2.headers import HeaderList, PreparedHeaders, RequestHeaders
 from etcdpy.http2.hpack import prepare_headers
 from etcdpy.http2.limits import Limits
+from etcdpy.http2.queue_memory import QueueMemory
 
 __all__ = [
     "Engine",
     "Handler",
     "Limits",
+    "QueueMemory",
     "RequestHeaders",
     "PreparedHeaders",
     "HeaderList",

@@ -22,8 +22,11 @@ from etcdpy.http2.headers import Field, RequestHeaders, build_request, build_tra
 from etcdpy.http2.hpack import Decoder
 from etcdpy.http2.keepalive import Keepalive, PingPolicy
 from etcdpy.http2.limits import Limits, TokenBucket
+from etcdpy.http2.queue_memory import QueueMemory
+from etcdpy.http2.receive_windows import ReceiveWindows
 from etcdpy.http2.request_cache import RequestCache
-from etcdpy.http2.sender import Sender, Stream
+from etcdpy.http2.sender import BYTES_UNLIMITED, Stream
+from etcdpy.http2.stalls import StallCheck
 from etcdpy.http2.stream_states import State, Verdict, verdict_on
 from etcdpy.wire.integers import read_u32
 
@@ -35,7 +38,6 @@ _SKIPPED_RANGES_MAX: Final = 64
 """Remembered ranges of skipped stream ids. Beyond that, using a skipped id gets a less exact error code."""
 
 FRAMES_UNLIMITED: Final = 1 << 31
-BYTES_UNLIMITED: Final = 1 << 62
 
 _FrameMethod = Callable[[int, int, bytes, int, int], None]
 
@@ -44,12 +46,18 @@ def _ignore(*arguments: object) -> None:
     """Replace the frame methods and the callbacks after the end of the connection."""
 
 
-class Engine(Sender):
-    """The server's side of one connection. `now` is monotonic time in seconds."""
+class Engine(ReceiveWindows):
+    """The server's side of one connection. `now` is monotonic time in seconds.
 
-    def __init__(self, handler: Handler, limits: Limits | None = None, *, now: float) -> None:
+    Args:
+        memory: counts the queued data, together with that of other connections.
+    """
+
+    def __init__(
+        self, handler: Handler, limits: Limits | None = None, *, now: float, memory: QueueMemory | None = None
+    ) -> None:
         limits = Limits() if limits is None else limits
-        super().__init__(limits, handler.on_writable)
+        super().__init__(limits, handler.on_writable, QueueMemory() if memory is None else memory)
         self._deliver_reset: Callable[[int, int], None] = handler.on_reset
         self._deliver_trailers: Callable[[int, tuple[tuple[str, str], ...]], None] = handler.on_trailers
         self._deliver_headers: Callable[[int, RequestHeaders, bool], None] = handler.on_headers
@@ -60,6 +68,8 @@ class Engine(Sender):
         """The connection has ended: write what `data_to_send` still returns, then close the transport."""
         self.fault: ConnectionFault | None = None
         """Why the connection has ended; None if `close` ended it."""
+        self.is_stalled = False
+        """The fault is that the peer did not read."""
         self.has_more = False
         """`receive_data` stopped at one of its limits. Call it again, with b"" if no data has arrived."""
         self.is_draining = False
@@ -86,13 +96,6 @@ class Engine(Sender):
         self._block_stream_id = 0
         self._block_flags = 0
         self._block_deadline = inf
-        # Receive windows.
-        self._received_bytes = 0
-        """Bytes of DATA not yet returned to the peer by WINDOW_UPDATE on the connection."""
-        self._connection_window_step = limits.connection_window_bytes // 4
-        self._stream_window_step = max(1, limits.stream_window_bytes // 4)
-        # Until the peer has acknowledged our SETTINGS it may use the default window; later it does no harm.
-        self._stream_window = max(limits.stream_window_bytes, frames.WINDOW_DEFAULT)
         # Floods and timeouts.
         self._peer_resets = TokenBucket(limits.peer_resets_burst, limits.peer_resets_per_second, now)
         self._our_resets = TokenBucket(limits.our_resets_burst, limits.our_resets_per_second, now)
@@ -102,10 +105,9 @@ class Engine(Sender):
         self._keepalive = Keepalive(limits)
         self._settings_deadline = now + limits.settings_ack_seconds
         self._shutdown_deadline = inf
-        self._progress_at = now
-        """When the peer last read `Limits.stall_progress_bytes`, or had little queued."""
-        self._progress_mark = 0
-        """`_dequeued_bytes` at that time."""
+        self._stalls = StallCheck(limits, now)
+        self._granted_bytes = self._send_window
+        """All that the peer has ever added to the window of the connection."""
         self._send_preface()
 
     def _build_tables(self) -> None:
@@ -135,7 +137,7 @@ class Engine(Sender):
         limits = self._limits
         values = {
             frames.SETTING_MAX_CONCURRENT_STREAMS: limits.streams_max,
-            frames.SETTING_INITIAL_WINDOW_SIZE: limits.stream_window_bytes,
+            frames.SETTING_INITIAL_WINDOW_SIZE: self.first_window,
             frames.SETTING_MAX_FRAME_SIZE: limits.frame_bytes_max,
             frames.SETTING_MAX_HEADER_LIST_SIZE: limits.header_list_bytes_max,
         }
@@ -157,20 +159,6 @@ class Engine(Sender):
     def drained(self) -> bool:
         """Whether a graceful shutdown is complete, so that the transport can be closed."""
         return self.is_draining and not self._streams and not self._output
-
-    def pause_reading(self, stream_id: int) -> None:
-        """Stop returning the stream's window. The peer can then send at most one more window of the body."""
-        stream = self._streams.get(stream_id)
-        if stream is not None:
-            stream.is_paused = True
-
-    def resume_reading(self, stream_id: int) -> None:
-        """Undo `pause_reading`."""
-        stream = self._streams.get(stream_id)
-        if stream is not None and stream.is_paused:
-            stream.is_paused = False
-            if stream.received_bytes >= self._stream_window_step and stream.state == _OPEN:
-                self._return_stream_window(stream_id, stream)
 
     def shutdown(self, now: float) -> None:
         """Start a graceful shutdown (section 6.8): running requests finish, new ones are refused.
@@ -227,16 +215,30 @@ class Engine(Sender):
         except ConnectionFault as fault:
             self._fail(fault)
 
-    def tick(self, now: float) -> None:
-        """Check timeouts; call it about once a second, and `data_to_send` afterwards."""
+    def tick(self, now: float, unread_seconds: float = inf) -> int:
+        """Check timeouts; call it about once a second, and `data_to_send` afterwards.
+
+        Args:
+            unread_seconds: given while memory is short. It limits how long any data may stay unread.
+
+        Returns:
+            The number of streams that were reset because they are not read.
+        """
         if self.closed:
-            return
+            return 0
         self._now = now
         try:
             self._check_deadlines(now)
-            self._check_progress(now)
+            self._check_progress(now, unread_seconds)
         except ConnectionFault as fault:
             self._fail(fault)
+        if unread_seconds == inf or not self.queued_bytes:
+            return 0
+        unread = self._stalls.unread_streams(self._streams, now, unread_seconds)
+        for stream_id in unread:
+            self._write_control(frames.encode_rst_stream(stream_id, ErrorCode.ENHANCE_YOUR_CALM))
+            self._drop_stream(stream_id, State.RESET_BY_US, ErrorCode.ENHANCE_YOUR_CALM)
+        return len(unread)
 
     # Timeouts.
 
@@ -256,20 +258,14 @@ class Engine(Sender):
         if self._keepalive.should_ping(now, self.received_at):
             self._write_control(frames.encode_ping(_KEEPALIVE_PING, ack=False))
 
-    def _check_progress(self, now: float) -> None:
-        """End the connection of a peer that has much queued and reads little.
-
-        Such a peer keeps its windows closed or does not read its socket.
-        """
-        limits = self._limits
-        progress = self._dequeued_bytes - self._progress_mark
-        if self.queued_bytes < limits.stall_bytes_min or progress >= limits.stall_progress_bytes:
-            self._progress_at = now
-            self._progress_mark = self._dequeued_bytes
-        elif now >= self._progress_at + limits.stall_seconds:
-            raise ConnectionFault(
-                ErrorCode.ENHANCE_YOUR_CALM, f"{self.queued_bytes} bytes are queued, {progress} were read"
-            )
+    def _check_progress(self, now: float, unread_seconds: float) -> None:
+        """End the connection of a peer that keeps all its windows closed or does not read its socket."""
+        queued, dequeued = self.queued_bytes, self._dequeued_bytes
+        direct = self._granted_bytes - self._send_window - dequeued
+        if self._stalls.is_stalled(now, queued, dequeued, direct, unread_seconds) and not self._has_reader():
+            self.is_stalled = True
+            read = self._stalls.progress(dequeued)
+            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, f"{queued} bytes are queued, {read} were read")
 
     def _start_draining(self) -> None:
         """Send the second GOAWAY and refuse new streams from now on."""
@@ -287,7 +283,6 @@ class Engine(Sender):
 
     def _end_connection(self, code: ErrorCode, reason: str) -> None:
         self.closed = True
-        self._pending_fault = None
         self._unparsed = b""
         self._table = (_ignore,) * len(self._usual_table)
         self._write_control(frames.encode_goaway(self._last_stream_id, code, reason.encode()[:128]))
@@ -444,12 +439,6 @@ class Engine(Sender):
         else:
             self._deliver_data(stream_id, data[start:end], False)
 
-    def _return_connection_window(self) -> None:
-        if self._received_bytes > self._limits.connection_window_bytes:
-            raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, "more DATA than the connection's window")
-        self._write_control(frames.encode_window_update(0, self._received_bytes))
-        self._received_bytes = 0
-
     def _check_stream_window(self, stream_id: int, stream: Stream, ended: int) -> bool:
         """Return the window to the peer, unless the stream needs none. False if the peer has exceeded it."""
         if stream.received_bytes > self._stream_window:
@@ -458,10 +447,6 @@ class Engine(Sender):
         if not stream.is_paused and not ended:
             self._return_stream_window(stream_id, stream)
         return True
-
-    def _return_stream_window(self, stream_id: int, stream: Stream) -> None:
-        self._write_control(frames.encode_window_update(stream_id, stream.received_bytes))
-        stream.received_bytes = 0
 
     def _count_content(self, stream_id: int, stream: Stream, length: int, ended: int) -> bool:
         """Check the length of the content against `content-length` (section 8.1.1); False if it is wrong."""
@@ -562,7 +547,7 @@ class Engine(Sender):
         if headers is None:
             return False
         self._last_stream_id = stream_id
-        if headers.content_length is not None or self.queued_bytes > limits.queued_bytes_refuse:
+        if headers.content_length is not None:
             self._open_stream(stream_id, 0, headers)
             return True
         self._next_frame_start = body_end
@@ -594,7 +579,7 @@ class Engine(Sender):
 
     def _open_stream(self, stream_id: int, ended: int, headers: RequestHeaders) -> None:
         content_bytes = headers.content_length
-        if len(self._streams) >= self._streams_max or self.queued_bytes > self._limits.queued_bytes_refuse:
+        if len(self._streams) >= self._streams_max:
             self._refuse(stream_id)
         elif ended and content_bytes:
             self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "content-length without content")
@@ -761,6 +746,7 @@ class Engine(Sender):
         increment = int.from_bytes(data[start:end], "big") & WINDOW_MAX
         if stream_id == 0:
             self._send_window += increment
+            self._granted_bytes += increment
             if not increment:
                 raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE of 0")
             if self._send_window > WINDOW_MAX:

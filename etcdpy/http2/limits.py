@@ -36,17 +36,16 @@ class Limits:
     connection_window_bytes: int = 16 * 1024 * 1024
     """Receive window of the connection. It allows 1.3 Gbit/s at a round trip of 100 ms."""
     stream_window_bytes: int = 4 * 1024 * 1024
-    """Receive window of a stream, and so the most that can still arrive after `Engine.pause_reading`."""
+    """The most that can still arrive on a stream after `Engine.pause_reading`; more is a stream error."""
+    first_window_bytes: int = 4 * 1024 * 1024
+    """Receive window that streams begin with (SETTINGS_INITIAL_WINDOW_SIZE), if it is lower. `Engine.expect`
+    enlarges it for one message."""
 
     # Sending.
     write_bytes: int = 256 * 1024
     """Most queued DATA in one `data_to_send`: large enough for few writes, small enough for fairness."""
     writable_bytes: int = 64 * 1024
     """A stream with more queued is choked; `on_writable` is called when its queue has shrunk to this size."""
-    queued_bytes_refuse: int = 256 * 1024 * 1024
-    """Queued DATA above which new requests are refused: the peer requests more than it reads."""
-    queued_bytes_max: int = 1024 * 1024 * 1024
-    """Queued DATA above which the connection is closed."""
     control_bytes_max: int = 1024 * 1024
     """Acknowledgements and resets that may wait while the transport is paused. Above it the connection is
     closed: the peer causes responses but does not read."""
@@ -74,8 +73,8 @@ class Limits:
     thousand callers may cancel at the same moment."""
     our_resets_burst: int = 200
     our_resets_per_second: float = 20.0
-    """Stream errors caused by the peer, refusals included (MadeYouReset, CVE-2025-8671). Honest clients cause
-    none."""
+    """Stream errors caused by the peer, such as a stream beyond `streams_max` (MadeYouReset, CVE-2025-8671).
+    Honest clients cause none."""
     settings_burst: int = 50
     settings_per_second: float = 1.0
     """SETTINGS frames. Each costs an acknowledgement and a loop over all streams."""

@@ -6,22 +6,26 @@ takes at most `Limits.write_bytes` from the queues, one frame of each ready stre
 100 MB is in memory once, and another stream waits for one write at most.
 """
 
-from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Final
 
 from etcdpy.http2 import frames
-from etcdpy.http2.errors import ConnectionFault, ErrorCode
+from etcdpy.http2.errors import ErrorCode
 from etcdpy.http2.frames import DATA, FLAG_END_HEADERS, FLAG_END_STREAM, FRAME_HEADER, HEADERS
 from etcdpy.http2.headers import HeaderList, PreparedHeaders
 from etcdpy.http2.hpack import Encoder
 from etcdpy.http2.limits import Limits
+from etcdpy.http2.queue_memory import QueueMemory
 from etcdpy.http2.stream_states import ResetHistory, State
 
 CHUNK_BYTES: Final = 64 * 1024
 """Size of the chunks in which `ChunkedParts` are joined: several frames, so that few frames span two chunks,
 and small enough to stay in the processor's cache."""
+
+BYTES_UNLIMITED: Final = 1 << 61
+_FEW_PARTS: Final = 4
 
 _PAUSED: Final = -1
 """Value of `_write_budget` while the transport is paused: even a response without a body does not fit."""
@@ -34,26 +38,27 @@ class ChunkedParts:
     of memory again; a chunk is freed as soon as it has been written.
     """
 
-    __slots__ = ("_parts", "_parts_per_chunk", "_position")
+    __slots__ = ("_parts_per_chunk", "_position", "parts", "size")
 
     def __init__(self, parts: Sequence[bytes], size: int) -> None:
         """`size` is the total length of the parts."""
         assert parts, "no parts"
-        self._parts = parts
+        self.parts = parts
+        self.size = size
         self._position = 0
         # An average: with parts of different sizes some chunks are larger.
         self._parts_per_chunk = max(1, len(parts) * CHUNK_BYTES // max(1, size))
 
     @property
     def has_more(self) -> bool:
-        return self._position < len(self._parts)
+        return self._position < len(self.parts)
 
     def next_chunk(self) -> bytes:
         start = self._position
         self._position = start + self._parts_per_chunk
         if self._parts_per_chunk == 1:
-            return self._parts[start]
-        return b"".join(self._parts[start : self._position])
+            return self.parts[start]
+        return b"".join(self.parts[start : self._position])
 
 
 # A request that is reset later has timed out. `Limits.streams_max` bounds the rate of such resets.
@@ -70,13 +75,16 @@ class Stream:
         "is_paused",
         "is_ready",
         "is_response_complete",
+        "offset",
         "opened_at",
         "queue",
         "queued_bytes",
+        "read_bytes",
         "received_bytes",
         "send_window",
         "state",
         "trailers",
+        "unread_since",
     )
 
     def __init__(self, state: State, send_window: int, content_bytes_left: int | None, now: float) -> None:
@@ -86,13 +94,20 @@ class Stream:
         self.content_bytes_left = content_bytes_left
         """Bytes still expected according to `content-length`; None without that header."""
         self.received_bytes = 0
-        """Bytes of DATA, padding included, not yet returned to the peer by WINDOW_UPDATE."""
+        """Bytes of DATA, padding included, not yet returned to the peer by WINDOW_UPDATE. Negative after
+        `Engine.expect`."""
         self.is_paused = False
         """No WINDOW_UPDATE is sent until `Engine.resume_reading`."""
         self.has_sent_headers = False
-        self.queue: deque[bytes | memoryview | ChunkedParts] | None = None
+        self.queue: deque[bytes | ChunkedParts] | None = None
+        self.offset = 0
+        """Bytes of the first part in `queue` that have been written."""
         self.queued_bytes = 0
-        """Bytes in `queue`."""
+        """Bytes in `queue` that have not been written."""
+        self.unread_since = inf
+        """When `Engine.tick` first found the window closed while memory was short."""
+        self.read_bytes = 0
+        """Bytes taken from `queue` since then."""
         self.is_response_complete = False
         """After the queue only `trailers` may follow."""
         self.trailers: PreparedHeaders | HeaderList | None = None
@@ -106,18 +121,18 @@ class Stream:
         """Whether a reset by the peer counts towards `Limits.peer_resets_burst`.
 
         It does not after the peer has read the response so far: etcd's clients end a stream this way after
-        each renewal. Nor does it after a long wait: without a quorum, all calls of a client time out.
+        each renewal. Nor does it after a long wait: without a quorum or under overload, all calls of a client
+        may time out.
         """
-        if self.queued_bytes:
-            return True
-        return not self.has_sent_headers and now - self.opened_at < RAPID_RESET_S
+        return (self.queued_bytes > 0 or not self.has_sent_headers) and now - self.opened_at < RAPID_RESET_S
 
 
-class Sender(ABC):
+class Sender:
     """Queues of all streams, the peer's windows, and the output of the next write."""
 
-    def __init__(self, limits: Limits, on_writable: Callable[[int], object]) -> None:
+    def __init__(self, limits: Limits, on_writable: Callable[[int], object], memory: QueueMemory) -> None:
         self._limits = limits
+        self._memory = memory
         self._on_writable = on_writable
         self._streams: dict[int, Stream] = {}
         self._resets = ResetHistory()
@@ -141,8 +156,6 @@ class Sender(ABC):
         """Largest DATA frame of the fast path; -1 while a table size update must precede the next headers."""
         self._has_sent_since_ping = False
         """HEADERS or DATA were sent since the peer's last PING."""
-        self._pending_fault: ConnectionFault | None = None
-        """Ends the connection at the next `data_to_send`."""
         self._is_paused = False
 
     # The state of the connection.
@@ -163,6 +176,19 @@ class Sender(ABC):
         if self._is_paused:
             return False
         return bool(self._output) or bool(self._ready and self._send_window > 0)
+
+    @property
+    def is_starved(self) -> bool:
+        """Whether the connection could carry DATA, but all that is queued waits for windows of streams."""
+        return not self._is_paused and self._send_window > 0 and not self._ready
+
+    def _has_reader(self) -> bool:
+        """Return whether the peer waits for data that does not exist yet, as a quiet watch does."""
+        return (
+            not self._is_paused
+            and self._send_window > 0
+            and any(one.send_window > 0 and not one.queued_bytes for one in self._streams.values())
+        )
 
     # Responses. Each method returns False if the stream is gone; `on_reset` has been called for it.
 
@@ -258,7 +284,12 @@ class Sender(ABC):
         if stream is None:
             return False
         assert not stream.is_response_complete, f"stream {stream_id} was ended before"
-        self._enqueue(stream_id, stream, (head, ChunkedParts(parts, size)), len(head) + size, False)
+        queued: list[bytes | ChunkedParts] = [head]
+        if len(parts) > _FEW_PARTS:
+            queued.append(ChunkedParts(parts, size))
+        else:
+            queued += parts
+        self._enqueue(stream_id, stream, queued, len(head) + size, False)
         return True
 
     def reset_stream(self, stream_id: int, code: int = ErrorCode.CANCEL) -> bool:
@@ -283,14 +314,16 @@ class Sender(ABC):
         self._is_paused = False
         self._write_budget_full = self._write_budget = self._limits.write_bytes
 
-    def data_to_send(self) -> bytes:
-        """Return the bytes to write now. Call again while `has_output` and the transport is not paused."""
-        if self._pending_fault is not None:
-            self._fail(self._pending_fault)
+    def data_to_send(self, queued_bytes_max: int = BYTES_UNLIMITED) -> bytes:
+        """Return the bytes to write now. Call again while `has_output` and the transport is not paused.
+
+        Args:
+            queued_bytes_max: a lower limit than `Limits.write_bytes` for the data taken from the queues.
+        """
         if self._is_paused:
             return b""
         if self._ready:
-            self._write_queued_data()
+            self._write_queued_data(queued_bytes_max)
         output = self._output
         if not output:
             return b""
@@ -301,10 +334,6 @@ class Sender(ABC):
         return data
 
     # Frames and queues.
-
-    @abstractmethod
-    def _fail(self, fault: ConnectionFault) -> None:
-        """End the connection. Implemented by `Engine`."""
 
     def _write_control(self, frame: bytes) -> None:
         self._output.append(frame)
@@ -349,10 +378,11 @@ class Sender(ABC):
         if stream.queued_bytes > self._limits.writable_bytes:
             stream.is_choked = True
         self.queued_bytes += length
-        if self.queued_bytes > self._limits.queued_bytes_max:
-            self._pending_fault = ConnectionFault(
-                ErrorCode.ENHANCE_YOUR_CALM, "more bytes wait than queued_bytes_max"
-            )
+        for part in parts:
+            if isinstance(part, ChunkedParts):
+                self._memory.add(part.parts, part.size)
+            else:
+                self._memory.add(part, len(part))
         self._mark_ready(stream_id, stream)
 
     def _mark_ready(self, stream_id: int, stream: Stream) -> None:
@@ -361,11 +391,11 @@ class Sender(ABC):
             stream.is_ready = True
             self._ready.append(stream_id)
 
-    def _write_queued_data(self) -> None:
+    def _write_queued_data(self, bytes_max: int) -> None:
         """Write one frame of each ready stream in turn, until the write budget or a window is used up."""
         ready = self._ready
         # Responses of the fast path may have used the whole budget; queues always get a quarter of it.
-        self._write_budget = max(self._write_budget, self._limits.write_bytes // 4)
+        self._write_budget = min(max(self._write_budget, self._limits.write_bytes // 4), bytes_max)
         while ready and self._write_budget > 0 and self._send_window > 0:
             stream_id = ready.popleft()
             stream = self._streams.get(stream_id)
@@ -375,6 +405,8 @@ class Sender(ABC):
             if stream.send_window <= 0:
                 continue
             self._write_queued_frame(stream_id, stream)
+            if not stream.queued_bytes:
+                self._clear_queue(stream)  # it may end with empty parts
             if stream.queued_bytes:
                 self._mark_ready(stream_id, stream)
             elif stream.trailers is not None:
@@ -397,6 +429,7 @@ class Sender(ABC):
         size = min(stream.queued_bytes, stream.send_window, self._send_window, self._peer_frame_bytes_max)
         assert size > 0, (stream.queued_bytes, stream.send_window, self._send_window)
         stream.queued_bytes -= size
+        stream.read_bytes += size
         stream.send_window -= size
         self._send_window -= size
         self.queued_bytes -= size
@@ -407,20 +440,36 @@ class Sender(ABC):
         output = self._output
         output.append(FRAME_HEADER.pack(size >> 16, size & 0xFFFF, DATA, flags, stream_id))
         self._has_sent_since_ping = True
+        memory = self._memory
         while size:
-            part = queue.popleft()
+            part = queue[0]
             if isinstance(part, ChunkedParts):
-                chunked, part = part, part.next_chunk()
-                if chunked.has_more:
-                    queue.appendleft(chunked)
-            left = len(part) - size
-            if left > 0:
-                view = memoryview(part)
-                output.append(view[:size])
-                queue.appendleft(view[size:])
+                chunk = part.next_chunk()
+                if not part.has_more:
+                    queue.popleft()
+                    memory.remove(part.parts, part.size)
+                queue.appendleft(chunk)
+                memory.add(chunk, len(chunk))
+                continue
+            start = stream.offset
+            if len(part) - start > size:
+                output.append(memoryview(part)[start : start + size])
+                stream.offset += size
                 return
-            output.append(part)
-            size = -left
+            output.append(memoryview(part)[start:] if start else part)
+            size -= len(part) - start
+            stream.offset = 0
+            queue.popleft()
+            memory.remove(part, len(part))
+
+    def _clear_queue(self, stream: Stream) -> None:
+        queue = stream.queue
+        while queue:
+            part = queue.pop()
+            if isinstance(part, ChunkedParts):
+                self._memory.remove(part.parts, part.size)
+            else:
+                self._memory.remove(part, len(part))
 
     def _end_stream(self, stream_id: int, stream: Stream) -> None:
         """Remove a stream whose response has been written."""
@@ -438,5 +487,5 @@ class Sender(ABC):
         """Drop the queued data of a stream that is gone."""
         self.queued_bytes -= stream.queued_bytes
         stream.queued_bytes = 0
-        stream.queue = None
+        self._clear_queue(stream)
         stream.is_response_complete = True

@@ -110,6 +110,11 @@ class RangeReader:
         """Whether all chunks have been read."""
         return self._is_selected and not self._entries
 
+    @property
+    def rows_in_memory(self) -> int:
+        """The number of index entries that the reader keeps between its steps."""
+        return len(self._entries) + (0 if self._ranking is None else self._ranking.size)
+
     def read(self, keys_max: int = 0, bytes_max: int = STEP_BYTES) -> list[bytes]:
         """Do one step and return the next serialized key-values, which may be none before the end.
 

@@ -54,6 +54,11 @@ class EncodedEvents:
         return self._count
 
     @property
+    def largest_part(self) -> bytes:
+        """`data` if the fields have been joined, otherwise the largest of them."""
+        return max(self.fields, key=len) if self._data is None else self._data
+
+    @property
     def data(self) -> bytes:
         """All fields, joined."""
         data = self._data

@@ -40,7 +40,7 @@ class TracedCall(Call):
     """
 
     def __init__(self, call: Call, span: Span) -> None:
-        super().__init__(call.path, call.metadata, call.peer, call.deadline)
+        super().__init__(call.path, call.metadata, call.peer, call.deadline, call.client)
         self.counts = call.counts
         self.span = span
         self._call = call
@@ -104,6 +104,12 @@ class TracedCall(Call):
     @property
     def supports_long_reply(self) -> bool:
         return self._call.supports_long_reply
+
+    def memory_of_long_reply(self, size: int) -> int:
+        return self._call.memory_of_long_reply(size)
+
+    def memory_of(self, size: int, part: object) -> int:
+        return self._call.memory_of(size, part)
 
     def send(self, message: bytes) -> None:
         self._call.send(message)

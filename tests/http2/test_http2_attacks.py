@@ -336,18 +336,6 @@ def send_large_response(client: Client, stream_id: int, size: int) -> None:
     client.engine.send_data(stream_id, b"x" * size, end_stream=True)
 
 
-def test_new_requests_are_refused_while_too_much_data_is_queued() -> None:
-    client = Client(Limits(queued_bytes_refuse=100_000))
-    client.send(settings((4, 0)))
-    send_large_response(client, 1, 100_001)
-    response = client.send(request(3, end=True))
-    assert [(one.kind, one.number) for one in response if one.stream_id == 3] == [
-        (RST_STREAM, ErrorCode.REFUSED_STREAM)
-    ]
-    client.send(window_update(1, 50_000))
-    assert client.send(request(5, end=True)) == []
-
-
 def test_reduced_window_stops_a_stream_that_was_ready_to_send() -> None:
     client = Client()
     client.send(settings((4, 100)))
@@ -356,17 +344,6 @@ def test_reduced_window_stops_a_stream_that_was_ready_to_send() -> None:
     client.engine.receive_data(settings((4, 0)), 0.0)
     assert [one.kind for one in client.read()] == [SETTINGS]
     assert client.engine.pending_bytes(1) == 200
-
-
-def test_connection_is_closed_when_far_too_much_data_is_queued() -> None:
-    client = Client(Limits(queued_bytes_max=100_000))
-    client.send(settings((4, 0)))
-    send_large_response(client, 1, 60_000)
-    send_large_response(client, 3, 60_000)
-    client.read()
-    assert client.code == CALM
-    assert client.engine.queued_bytes == 0
-    assert [event[:2] for event in client.events[-2:]] == [("reset", 1), ("reset", 3)]
 
 
 def test_client_with_a_zero_window_is_closed() -> None:
@@ -590,7 +567,7 @@ def test_every_limit_has_a_test() -> None:
         *("streams_max", "header_list_bytes_max", "header_fields_max", "header_block_bytes_max"),
         *("continuation_frames_max", "header_table_bytes", "encoder_table_bytes_max", "frame_bytes_max"),
         *("connection_window_bytes", "stream_window_bytes", "write_bytes", "writable_bytes"),
-        *("queued_bytes_refuse", "queued_bytes_max", "control_bytes_max", "stall_bytes_min", "stall_seconds"),
+        *("first_window_bytes", "control_bytes_max", "stall_bytes_min", "stall_seconds"),
         *("stall_progress_bytes", "preface_seconds", "header_block_seconds", "settings_ack_seconds"),
         *("shutdown_seconds", "peer_resets_burst", "peer_resets_per_second", "our_resets_burst"),
         *("our_resets_per_second", "settings_burst", "settings_per_second", "ping_burst", "ping_per_second"),

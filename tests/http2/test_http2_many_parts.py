@@ -101,20 +101,6 @@ def test_client_that_reads_too_slowly_is_closed() -> None:
     assert client.code == ErrorCode.ENHANCE_YOUR_CALM
 
 
-def test_too_much_queued_data_refuses_requests_and_then_closes_the_connection() -> None:
-    client = client_with_large_windows(
-        Limits(queued_bytes_refuse=SIZE, queued_bytes_max=2 * SIZE + 2), stream_window=0
-    )
-    client.send(request(1, end=True), request(3, end=True), request(5, end=True))
-    send_response(client, 1, b"above the limit", PARTS)
-    client.read()
-    refused = client.send(request(7, end=True))
-    assert [(one.kind, one.number) for one in refused] == [(wire.RST_STREAM, ErrorCode.REFUSED_STREAM)]
-    send_response(client, 3, b"", PARTS)
-    client.read()
-    assert client.code == ErrorCode.ENHANCE_YOUR_CALM
-
-
 def test_responses_take_turns_and_may_share_their_parts() -> None:
     client = client_with_large_windows()
     client.send(*(request(stream_id, end=True) for stream_id in (1, 3, 5)))

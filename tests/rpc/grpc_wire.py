@@ -118,11 +118,12 @@ class MemoryClient:
         limits = limits or Limits(writable_bytes=WRITABLE_BYTES)
         loop: Any = self.clock
         port_limits = PortLimits(
-            connections_max=1, receive_bytes_max=RECEIVE_BYTES_MAX, request_bytes_max=request_bytes_max
+            connections_max=1, receive_bytes_max=RECEIVE_BYTES_MAX, request_bytes_total_max=request_bytes_max
         )
         self.port = Port(router, self.deadlines, limits, port_limits, http1 or NO_HTTP, loop)
         self.layer = GrpcConnection(self.port, "client:1", self._schedule_flush)
-        self.engine = self.layer.engine = Engine(self.layer, limits, now=self.clock.time())
+        self.engine = Engine(self.layer, limits, now=self.clock.time(), memory=self.port.backpressure.memory)
+        self.layer.engine = self.layer.client.engine = self.engine
         self.responses: dict[int, StreamResponse] = {}
         self.control: list[wire.Frame] = []
         self._decoder = Decoder(table_bytes=4096, list_bytes_max=1 << 20, fields_max=1000)

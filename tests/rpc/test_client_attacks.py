@@ -236,20 +236,21 @@ def blob_request(stream_id: int) -> bytes:
 @on_both_loops
 async def test_client_that_reads_no_responses_is_limited(tmp_path: Path) -> None:
     member = member_with_blob(MIB)
-    async with client_port(tmp_path, member=member, limits=limits(), has_timers=False) as listeners:
+    bounds = limits(response_bytes_total_max=80 * MIB)
+    async with client_port(tmp_path, member=member, limits=bounds, has_timers=False) as listeners:
         (url,) = listeners.urls
-        refuse = 20 * MIB
-        set_http2_limits(listeners, queued_bytes_refuse=refuse, stall_seconds=5.0)
+        backlog = listeners.port.backpressure.backlog_bytes_max
+        set_http2_limits(listeners, stall_seconds=5.0)
         raw, loop = await connect_with_small_buffer(url)
         with raw:
             greeting = PREFACE + wire.settings((4, 2**31 - 1)) + wire.window_update(0, 2**31 - 65_536)
             await loop.sock_sendall(raw, greeting + wire.frame(wire.SETTINGS, wire.ACK))
             for number in range(100):
                 await loop.sock_sendall(raw, blob_request(2 * number + 1))
-            await wait_until(lambda: queued(listeners) > refuse)
+            await wait_until(lambda: queued(listeners) > backlog)
             await asyncio.sleep(0.05)
             (connection,) = connections(listeners)
-            assert connection.queued_bytes <= refuse + 2 * MIB
+            assert connection.queued_bytes <= backlog + 2 * MIB
             assert await is_serving(url)
             # The connection is closed after a while. Data that is not read even then is dropped.
             now = listeners.port.loop.time()
@@ -263,16 +264,20 @@ async def test_client_that_reads_no_responses_is_limited(tmp_path: Path) -> None
 
 
 @on_both_loops
-async def test_client_with_a_zero_window_is_refused_and_closed(tmp_path: Path) -> None:
-    async with client_port(tmp_path, member=member_with_blob(MIB), limits=limits()) as listeners:
+async def test_client_with_a_zero_window_is_limited_and_closed(tmp_path: Path) -> None:
+    member = port_member()
+    for number in range(50):
+        member.write(b"%d" % number, bytes(MIB))
+    bounds = limits(response_bytes_total_max=32 * MIB)
+    async with client_port(tmp_path, member=member, limits=bounds) as listeners:
         (url,) = listeners.urls
-        set_http2_limits(listeners, queued_bytes_refuse=8 * MIB, stall_seconds=5.0)
+        set_http2_limits(listeners, stall_seconds=5.0)
         peer = await open_peer(url, window=0)
         for number in range(50):
-            peer.write(blob_request(2 * number + 1))
-        assert (await peer.response(99)).reset == ErrorCode.REFUSED_STREAM
-        (connection,) = connections(listeners)
-        assert connection.queued_bytes <= 10 * MIB
+            peer.send_request(RANGE, pb.RangeRequest(key=b"%d" % number).SerializeToString())
+        await wait_until(lambda: listeners.port.response_bytes >= 8 * MIB)
+        assert await is_serving(url)
+        assert listeners.port.response_bytes <= 10 * MIB
         await advance(1.0, listeners)
         await advance(7.0, listeners)
         code, text = await peer.until_goaway()
@@ -333,7 +338,7 @@ async def test_watcher_that_does_not_read_is_paused(tmp_path: Path) -> None:
 @on_both_loops
 async def test_endless_requests_are_limited(tmp_path: Path) -> None:
     bound = 4 * MIB
-    async with client_port(tmp_path, limits=limits(request_bytes_max=bound)) as listeners:
+    async with client_port(tmp_path, limits=limits(request_bytes_total_max=bound)) as listeners:
         (url,) = listeners.urls
         peer = await open_peer(url)
         incomplete = b"\0" + MIB.to_bytes(4, "big") + bytes(500_000)

@@ -127,7 +127,7 @@ async def test_large_range_is_read_and_encoded_in_steps(
         member.write(b"k%03d" % number, bytes(1000))
     steps: list[object] = []
     add = member.work.add
-    monkeypatch.setattr(member.work, "add", lambda step: (steps.append(step), add(step)))
+    monkeypatch.setattr(member.work, "add", lambda step, lane: (steps.append(step), add(step, lane)))
     async with client_port(tmp_path, member=member) as listeners:
         peer = await HttpPeer.connect(listeners.urls[0])
         response = await peer.request(

@@ -13,7 +13,7 @@ import pytest
 from etcdpy.http2 import ErrorCode
 from etcdpy.memory import memory_bytes
 from etcdpy.rpc.grpc.errors import RpcError
-from etcdpy.rpc.grpc.http2_calls import TOO_MANY_REQUEST_BYTES, TOO_MANY_RESPONSE_BYTES
+from etcdpy.rpc.grpc.http2_calls import TOO_MANY_REQUEST_BYTES
 from etcdpy.rpc.grpc.message_reader import STEP_INPUT_BYTES, STEP_OUTPUT_BYTES, MessageReader
 from etcdpy.rpc.grpc.router import Kind
 from etcdpy.rpc.port.connection import TURN_FRAMES_MAX, TURN_RESPONSE_BYTES_MAX
@@ -219,7 +219,8 @@ async def test_client_with_much_request_data_does_not_block_others() -> None:
 
 
 @on_both_loops
-async def test_unread_responses_are_limited() -> None:
+async def test_unread_responses_that_cannot_wait_are_limited() -> None:
+    """Those of committed writes are like that. The connection with the most unread data is closed."""
     port = make_port(
         router_of(Kind.UNARY, lambda call, data: call.reply(bytes(MIB))), response_bytes_total_max=10 * MIB
     )
@@ -227,11 +228,8 @@ async def test_unread_responses_are_limited() -> None:
         attacker, other = await open_peer(number, window=0), await open_peer(number)
         for _ in range(15):
             attacker.send_request(PATH)
-        refused = await attacker.response(attacker.next_id - 2)
-        assert refused.status == (TOO_MANY_RESPONSE_BYTES.code, TOO_MANY_RESPONSE_BYTES.message)
-        assert port.response_bytes <= 10 * MIB
+        assert (await attacker.until_closed())[0] == ErrorCode.ENHANCE_YOUR_CALM
         assert (await other.call(PATH)).status == (0, "")
-        attacker.abort()
         await wait_until(lambda: not port.response_bytes)
 
 
@@ -251,6 +249,7 @@ async def test_unread_stream_messages_are_limited() -> None:
         for call, count in zip(calls, (8, 3), strict=True):
             for _ in range(count):
                 call.send(bytes(MIB))
+        port.tick(port.loop.time())
         assert (await attacker.until_closed())[0] == ErrorCode.ENHANCE_YOUR_CALM
         assert (calls[0].closed, calls[1].closed) == (True, False)
         assert 3 * MIB <= port.response_bytes < 4 * MIB

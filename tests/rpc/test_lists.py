@@ -10,6 +10,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.rpc.grpc.response_encoding import LIST_BYTES_MIN
 from etcdpy.rpc.services import Health, make_router
 from etcdpy.rpc.services.kv import KV
+from etcdpy.rpc.services.range_call import RangeCall
 from tests.http2 import wire
 from tests.rpc.fakes import FakeMember, RecordingCall, read_range
 from tests.rpc.grpc_wire import MemoryClient, pack_message
@@ -169,7 +170,7 @@ def start_lists(member: FakeMember, number: int, request: pb.RangeRequest = ALL)
     calls = [RecordingCall() for _ in range(number)]
     service = KV(member)
     for call in calls:
-        service.read_range(call, request, lambda success: None)
+        RangeCall(service, member, call, request.key, request).run()
     return calls
 
 

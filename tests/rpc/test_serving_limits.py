@@ -9,7 +9,6 @@ import pytest
 from etcdpy.config.settings import Config
 from etcdpy.process import raise_descriptor_limit
 from etcdpy.rpc.port import listeners
-from etcdpy.rpc.port.port import PortLimits
 from etcdpy.server.descriptors import client_connections_max, peer_connections_max
 
 
@@ -48,4 +47,3 @@ def test_soft_limit_is_raised_to_the_hard_limit(monkeypatch: pytest.MonkeyPatch)
 def test_message_limit_is_the_request_limit_plus_the_overhead_of_grpc() -> None:
     limits = listeners.port_limits(Config(max_request_bytes=1000))
     assert limits.receive_bytes_max == 1000 + 512 * 1024
-    assert limits.request_bytes_max == PortLimits(connections_max=1, receive_bytes_max=1).request_bytes_max

@@ -9,6 +9,7 @@ from etcdpy.client.errors import CompactedError, WatchEnded
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proxy.grpc.cluster import rpc_error
+from etcdpy.rpc.grpc.backpressure import Need
 from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.services.watch import (
@@ -147,11 +148,24 @@ class ClientWatches:
         """Continue a watch when the client has read what was sent."""
         self._slow.append(watcher)
 
+    def has_memory(self, fields: list[bytes]) -> bool:
+        """Return whether there is memory for these events. If not, paused watches continue when there is."""
+        call = self.call
+        size = call.memory_of(sum(map(len, fields)), max(fields, key=len))
+        if call.client.admits(Need.MESSAGE, size):
+            return True
+        if not self._slow:
+            call.client.wait(call, Need.MESSAGE, size, self._continue_paused)
+        return False
+
     # Callbacks of the transport.
 
     def _on_writable(self) -> None:
         if self._creating is None:
             self.call.resume_reading()
+        self._continue_paused()
+
+    def _continue_paused(self) -> None:
         slow, self._slow = self._slow, []
         for watcher in slow:
             if self._watchers.get(watcher.watch_id) is watcher:
@@ -197,8 +211,11 @@ class ClientWatch:
         if call.pending_bytes > PENDING_BYTES_MAX:
             self._watches.pause(self)
             return False
-        self.header = header
         wanted = events.fields(self.next_revision, prev_kv=self._request.prev_kv, unwanted=self._unwanted)
+        if wanted and call.client.shared.is_short and not self._watches.has_memory(wanted):
+            self._watches.pause(self)
+            return False
+        self.header = header
         if wanted:
             prefix = pb.WatchResponse(header=header, watch_id=self.watch_id).SerializeToString()
             bytes_max = FRAGMENT_BYTES if self._request.fragment else sys.maxsize

@@ -15,13 +15,15 @@ from etcdpy.client.errors import EtcdError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proxy.grpc.cluster import rpc_error
 from etcdpy.proxy.grpc.read_cache import ReadCache
+from etcdpy.rpc.grpc.backpressure import READ_BYTES, Need
 from etcdpy.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.router import Kind, Method
+from etcdpy.server.apply.request_checks import is_txn_read_only
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine, Hashable, Iterator
+    from collections.abc import Callable, Coroutine, Hashable, Iterator
 
     from google.protobuf.message import Message
 
@@ -38,6 +40,9 @@ WITHOUT_TIMEOUT: Final = frozenset(
 WRITES: Final = frozenset({rpcs.PUT, rpcs.DELETE_RANGE, rpcs.TXN, rpcs.COMPACT, rpcs.LEASE_REVOKE})
 # Received renewals of a client that are not answered yet.
 QUEUED_RENEWALS_MAX: Final = 100
+# The cluster's responses arrive whole, so memory is reserved for them before their sizes are known.
+LIST_BYTES: Final = 4 * READ_BYTES
+VALUE_BYTES: Final = READ_BYTES // 2
 
 
 class Forwarding:
@@ -61,12 +66,14 @@ class Forwarding:
             if rpc is rpcs.RANGE:
                 yield Method(rpc.path, Kind.UNARY, self._range)
             elif isinstance(rpc, rpcs.UnaryRpc):
-                yield Method(rpc.path, Kind.UNARY, partial(self._forward, rpc))
+                yield Method(rpc.path, Kind.UNARY, partial(self._forward, rpc), writes=rpc in WRITES)
             elif isinstance(rpc, rpcs.ServerStreamRpc):
                 yield Method(rpc.path, Kind.SERVER_STREAM, partial(self._forward_stream, rpc))
         yield Method(rpcs.LEASE_KEEP_ALIVE.path, Kind.BIDI_STREAM, self._keep_alive)
 
-    def run(self, call: Call, coroutine: Coroutine[Any, Any, None]) -> None:
+    def run(
+        self, call: Call, coroutine: Coroutine[Any, Any, None], on_end: Callable[[], None] | None = None
+    ) -> None:
         """Run a coroutine that responds to a call, and cancel it when the client cancels the call."""
 
         async def run() -> None:
@@ -85,13 +92,29 @@ class Forwarding:
         task = self._loop.create_task(run())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        if on_end is not None:
+            task.add_done_callback(lambda _: on_end())
         call.on_cancel = cancel
+
+    def _read_in_turn(self, call: Call, read: Callable[[], Coroutine[Any, Any, None]], is_list: bool) -> None:
+        """Run a read when there is memory for its response. Those of single keys pass waiting lists."""
+        client = call.client
+        size, need = (
+            (max(LIST_BYTES, client.reply_bytes), Need.READ) if is_list else (VALUE_BYTES, Need.MESSAGE)
+        )
+        client.read_in_turn(call, lambda end: self.run(call, read(), end), size, need)
 
     # Unary calls.
 
     def _forward(self, rpc: rpcs.UnaryRpc[Any, Any], call: Call, data: bytes) -> None:
         request = decode_request(rpc.request, data)
-        self.run(call, self._respond(rpc, call, request))
+        respond, client = partial(self._respond, rpc, call, request), call.client
+        if rpc is rpcs.TXN and is_txn_read_only(request):
+            self._read_in_turn(call, respond, is_list=True)
+        elif rpc in WRITES:
+            self.run(call, respond(), partial(client.end_write, client.start_write(len(data))))
+        else:
+            self.run(call, respond())
 
     async def _respond(self, rpc: rpcs.UnaryRpc[Any, Any], call: Call, request: Message) -> None:
         self._namespace.enter(request)
@@ -116,13 +139,14 @@ class Forwarding:
 
     def _range(self, call: Call, data: bytes) -> None:
         request = decode_request(pb.RangeRequest, data)
+        is_list = bool(request.range_end) and not request.count_only
         if not request.serializable:
-            self.run(call, self._respond(rpcs.RANGE, call, request))
+            self._read_in_turn(call, partial(self._respond, rpcs.RANGE, call, request), is_list)
             return
         key = (call.metadata.get("token"), call.metadata.get("authorization"), data)
         cached = None if self._is_ordered else self.cache.get(key)
-        if cached is None:
-            self.run(call, self._read(call, request, key))
+        if cached is None or not call.client.admits(Need.MESSAGE, call.memory_of(len(cached), cached)):
+            self._read_in_turn(call, partial(self._read, call, request, key), is_list)
         else:
             call.reply(cached)
 
@@ -145,9 +169,18 @@ class Forwarding:
     def _forward_stream(self, rpc: rpcs.ServerStreamRpc[Any, Any], call: Call, data: bytes) -> None:
         request = decode_request(rpc.request, data)
         self._namespace.enter(request)
-        self.run(call, self._send_stream(rpc, call, request))
 
-    async def _send_stream(self, rpc: rpcs.ServerStreamRpc[Any, Any], call: Call, request: Message) -> None:
+        def start(end_turn: Callable[[], None]) -> None:
+            self.run(call, self._send_stream(rpc, call, request, end_turn), end_turn)
+
+        if rpc is rpcs.RANGE_STREAM:
+            call.client.read_in_turn(call, start, LIST_BYTES)
+        else:
+            start(lambda: None)
+
+    async def _send_stream(
+        self, rpc: rpcs.ServerStreamRpc[Any, Any], call: Call, request: Message, end_turn: Callable[[], None]
+    ) -> None:
         """Forward a stream of responses, no faster than the client reads."""
         writable = asyncio.Event()
         call.on_writable = writable.set
@@ -156,6 +189,7 @@ class Forwarding:
             self._namespace.leave(response)
             call.send(response.SerializeToString())
             if call.pending_bytes > WRITABLE_BYTES:
+                end_turn()  # the client may want to read another stream first
                 writable.clear()
                 await writable.wait()
         call.finish()

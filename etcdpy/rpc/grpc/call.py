@@ -16,7 +16,8 @@ Every transport follows these rules:
 - Sending never blocks. `pending_bytes` is what the transport could not pass on yet. Each time it falls to
   `WRITABLE_BYTES` after it was above, `on_writable` is called, unless the call has ended. A service that
   sends large amounts checks `pending_bytes` first, and pauses at a limit above `WRITABLE_BYTES`: with a lower
-  one it would never be resumed.
+  one it would never be resumed. It also asks `client` whether all calls together have room
+  (`rpc.grpc.backpressure`).
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from typing import TYPE_CHECKING, Final
 
 from mypy_extensions import mypyc_attr
 
+from etcdpy.rpc.grpc.backpressure import UNLIMITED, Client
 from etcdpy.rpc.grpc.call_metrics import UNCOUNTED
 
 if TYPE_CHECKING:
@@ -49,12 +51,14 @@ class Call(ABC):
         metadata: the client's headers by lower-case name, the first value of each. Bytes that are not UTF-8
             appear as lone surrogates. Binary (`-bin`) headers are left out.
         peer: address of the client, for logs.
+        client: what the call's connection uses of the server.
         deadline: loop time at which the client gives up; None if never.
         counts: the counters for this kind of call.
         started_at: when its method was called, if calls are timed, otherwise 0.
     """
 
     __slots__ = (
+        "client",
         "counts",
         "deadline",
         "metadata",
@@ -67,7 +71,15 @@ class Call(ABC):
         "started_at",
     )
 
-    def __init__(self, path: str, metadata: dict[str, str], peer: str, deadline: float | None) -> None:
+    def __init__(
+        self,
+        path: str,
+        metadata: dict[str, str],
+        peer: str,
+        deadline: float | None,
+        client: Client | None = None,
+    ) -> None:
+        self.client = Client(UNLIMITED, peer) if client is None else client
         self.path = path
         self.metadata = metadata
         self.peer = peer
@@ -109,6 +121,10 @@ class Call(ABC):
         """Whether the transport can send a message while it is still being produced."""
         return False
 
+    def memory_of_long_reply(self, size: int) -> int:
+        """Return the memory that a long reply takes at once: none if the transport passes it on in parts."""
+        return 0
+
     # Streams: any number of response messages.
 
     @abstractmethod
@@ -124,6 +140,11 @@ class Call(ABC):
         """End the call with status OK, after everything sent."""
 
     # All calls.
+
+    def memory_of(self, size: int, part: object) -> int:
+        """Return the memory that sending a message would take. `part` is a large object in it that the
+        transport may hold already, for other calls."""
+        return size
 
     @abstractmethod
     def fail(self, error: RpcError) -> None:

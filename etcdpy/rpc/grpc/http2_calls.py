@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.http2 import ErrorCode, PreparedHeaders, prepare_headers
+from etcdpy.rpc.grpc.backpressure import SMALL_BYTES, Client, Need
 from etcdpy.rpc.grpc.call import Call
 from etcdpy.rpc.grpc.call_metrics import UNCOUNTED
 from etcdpy.rpc.grpc.errors import (
@@ -21,11 +22,13 @@ from etcdpy.rpc.grpc.errors import (
     Code,
     RpcError,
     reply_too_large,
+    to_rpc_error,
 )
 from etcdpy.rpc.grpc.http2_requests import Http2Request
 from etcdpy.rpc.grpc.message_reader import PREFIX_BYTES, MessageReader
 from etcdpy.rpc.grpc.request_headers import TIMEOUT, Route, parse_timeout, percent_encode, read_route
 from etcdpy.rpc.grpc.router import Kind
+from etcdpy.server.errors import TooManyRequests
 from etcdpy.wire.integers import read_u32
 
 if TYPE_CHECKING:
@@ -36,8 +39,11 @@ if TYPE_CHECKING:
 
 # Messages that a stream sends in one turn of the loop share a frame; a full one is sent at once.
 BATCH_BYTES: Final = 16 * 1024
-# Larger replies are checked against the limits for unread responses.
 LARGE_REPLY_BYTES: Final = 16 * 1024
+# While a connection has more bytes of requests than this, its streams get the narrow window. The window of
+# the connection is still returned, so small requests pass, and the others wait in the client.
+REQUEST_BACKLOG_BYTES: Final = 8 << 20
+NARROW_WINDOW_BYTES: Final = 4096
 # Messages of one request that are handled in one step of the scheduler.
 MESSAGES_PER_STEP: Final = 8
 _PREPARED_FAILURES_MAX: Final = 512
@@ -50,14 +56,17 @@ TOO_MANY_REQUEST_BYTES: Final = RpcError(
     Code.RESOURCE_EXHAUSTED, "grpc: requests that are not answered yet take too much memory, try again later"
 )
 
-TOO_MANY_RESPONSE_BYTES: Final = RpcError(
-    Code.RESOURCE_EXHAUSTED, "grpc: responses that are not read yet take too much memory, try again later"
-)
+_REFUSALS: Final = (TOO_MANY_REQUEST_BYTES.message, to_rpc_error(TooManyRequests()).message)
 
 # The end of the request. It can arrive while the call is paused, and is delivered once.
 _NOT_ENDED: Final = 0
 _ENDED: Final = 1
 _END_DELIVERED: Final = 2
+
+# A message that does not fit into the window of its stream.
+_NO_LARGE_MESSAGE: Final = 0
+_AWAITS_MEMORY: Final = 1
+_HAS_MEMORY: Final = 2
 
 
 class GrpcConnection:
@@ -66,12 +75,11 @@ class GrpcConnection:
     __slots__ = (
         "_http_requests",
         "_peer",
-        "_request_bytes_max",
-        "_request_bytes_total_max",
         "_routes",
         "batching_calls",
         "calls",
         "certificate_name",
+        "client",
         "clock",
         "deadlines",
         "engine",
@@ -81,8 +89,8 @@ class GrpcConnection:
         "router",
         "schedule_flush",
         "serves_http",
+        "shared",
         "transport",
-        "unread_bytes",
         "work",
     )
 
@@ -94,13 +102,10 @@ class GrpcConnection:
         self.clock = port.loop.time
         self._peer = peer
         self.receive_bytes_max = port.limits.receive_bytes_max
-        self.unread_bytes = 0
-        """Bytes of responses that the client has not read, as last reported to the port."""
+        self.shared = port.backpressure
+        self.client = Client(port.backpressure, peer)
         self.request_bytes = 0
         """Bytes of all unfinished requests."""
-        # Copies, because each call reads them and attributes of a dataclass are slow.
-        self._request_bytes_max = port.limits.request_bytes_max
-        self._request_bytes_total_max = port.limits.request_bytes_total_max
         self.work = port.work
         self.schedule_flush = schedule_flush
         """Called after the engine has got data to send."""
@@ -151,7 +156,8 @@ class GrpcConnection:
         """Start a call whose whole request has arrived: the fast path for most calls. Anything unusual is
         handled by `on_headers` and `on_data`.
         """
-        route, timeout_s = self._find_route(headers)
+        known = headers.memo
+        route, timeout_s = (known, known.timeout_s) if isinstance(known, Route) else self._find_route(headers)
         method, size = route.method, len(data) - PREFIX_BYTES
         if (
             method is None
@@ -270,33 +276,27 @@ class GrpcConnection:
     # Memory limits.
 
     def add_request_bytes(self, size: int) -> bool:
-        """Count bytes of a request; return False if they exceed the limit of this connection or of the
-        port."""
-        port = self.port
+        """Count bytes of a request; return False if they exceed the limit of the port."""
+        shared = self.shared
         request_bytes = self.request_bytes = self.request_bytes + size
-        total_bytes = port.request_bytes = port.request_bytes + size
-        return request_bytes <= self._request_bytes_max and (
-            total_bytes <= self._request_bytes_total_max or port.is_within_share(request_bytes)
-        )
+        shared.request_bytes += size
+        is_short = shared.request_bytes > shared.request_bytes_max // 2
+        if request_bytes <= REQUEST_BACKLOG_BYTES and not is_short:
+            return True
+        if self.engine.first_window > NARROW_WINDOW_BYTES:
+            self.engine.set_first_window(NARROW_WINDOW_BYTES)
+            self.schedule_flush()
+        return size <= 0 or self.port.accepts_requests(request_bytes)
 
-    def update_unread_bytes(self) -> None:
-        """Report to the port how many bytes of responses wait for this client."""
-        self.unread_bytes = self.engine.queued_bytes
-        self.port.set_unread_bytes(self, self.unread_bytes)
-
-    def close_slow_reader(self) -> None:
-        """End the connection, because all clients together leave too many responses unread."""
-        self.engine.close(ErrorCode.ENHANCE_YOUR_CALM, "too many bytes of responses are not read")
-        self.schedule_flush()
-
-    def check_reply(self, size: int) -> RpcError | None:
-        """Return the error if a reply of this size cannot be sent."""
-        if size > REPLY_BYTES_MAX:
-            return reply_too_large(size)
-        self.update_unread_bytes()
-        if self.port.accepts_response(self.unread_bytes + size, size):
-            return None
-        return TOO_MANY_RESPONSE_BYTES
+    def restore_window(self) -> None:
+        """Give the streams their usual window again, if the backlog of requests is gone."""
+        shared, limits = self.shared, self.port.http2_limits
+        if (
+            self.engine.first_window <= NARROW_WINDOW_BYTES < limits.first_window_bytes
+            and self.request_bytes <= REQUEST_BACKLOG_BYTES // 4
+            and shared.request_bytes <= shared.request_bytes_max // 4
+        ):
+            self.engine.set_first_window(min(limits.first_window_bytes, limits.stream_window_bytes))
 
 
 class Http2Call(Call):
@@ -308,6 +308,7 @@ class Http2Call(Call):
         "_closed",
         "_connection",
         "_is_working",
+        "_receiving",
         "_request_end",
         "_sent_headers",
         "_started",
@@ -333,6 +334,7 @@ class Http2Call(Call):
         self.path = path
         self.metadata = route.metadata
         self.peer = peer
+        self.client = connection.client
         self.deadline = None
         self.on_message = None
         self.on_half_close = None
@@ -354,6 +356,7 @@ class Http2Call(Call):
         self._request_end = _END_DELIVERED if is_whole else _NOT_ENDED
         self._is_working = False
         """The next messages are delivered by the scheduler."""
+        self._receiving = _NO_LARGE_MESSAGE
         self._sent_headers = False
         self._started = is_whole
         """The only request message was passed to the method."""
@@ -388,12 +391,12 @@ class Http2Call(Call):
         if self._deliver_messages(1, inflate=False):
             self._is_working = True
             self._connection.engine.pause_reading(self.stream_id)
-            self._connection.work.run(self._work)
+            self._connection.work.run(self._work, self.client)
 
     def _work(self) -> None:
         """Deliver some messages; a step of the scheduler."""
         if self._deliver_messages(MESSAGES_PER_STEP, inflate=True):
-            self._connection.work.add(self._work)
+            self._connection.work.add(self._work, self.client)
         else:
             self._is_working = False
             self._continue_reading()
@@ -403,8 +406,14 @@ class Http2Call(Call):
         try:
             while not self.is_paused and not self._closed:
                 reader = self.reader
-                if reader is None or not reader.has_message:
+                if reader is None:
                     return False
+                if not reader.has_message:
+                    if not self._receiving:
+                        self._request_memory(reader)
+                    return False
+                if self._receiving:
+                    self._stop_receiving()
                 if not count or (reader.is_compressed and not inflate):
                     return True
                 count -= 1
@@ -418,6 +427,33 @@ class Http2Call(Call):
         except RpcError as error:
             self.abort(error)
         return False
+
+    def _request_memory(self, reader: MessageReader) -> None:
+        """Let the client send the rest of a large message as soon as there is memory for all of it."""
+        size, engine = reader.size + reader.missing_bytes, self._connection.engine
+        if size <= min(engine.first_window, SMALL_BYTES):
+            return
+        self._receiving = _AWAITS_MEMORY
+        if self.client.admits(Need.REQUEST, size):
+            self._start_receiving()
+        else:
+            engine.pause_reading(self.stream_id)
+            self.client.wait(self, Need.REQUEST, size, self._start_receiving)
+
+    def _start_receiving(self) -> None:
+        reader, connection = self.reader, self._connection
+        if self._receiving == _AWAITS_MEMORY and reader is not None:  # the window may have sufficed
+            self._receiving = _HAS_MEMORY
+            connection.shared.start_receiving(self, reader.size + reader.missing_bytes)
+            if reader.size + reader.missing_bytes > connection.engine.first_window:
+                connection.engine.expect(self.stream_id, reader.missing_bytes)
+            self._continue_reading()
+
+    def _stop_receiving(self) -> None:
+        was_waiting, self._receiving = self._receiving == _AWAITS_MEMORY, _NO_LARGE_MESSAGE
+        self._connection.shared.stop_receiving(self)
+        if was_waiting and not self.is_paused and not self._is_working:
+            self._connection.engine.resume_reading(self.stream_id)
 
     def deliver(self, message: bytes) -> None:
         """Pass a message of the request to the method."""
@@ -497,7 +533,8 @@ class Http2Call(Call):
         """Reopen the stream's window, unless the call is still paused or working."""
         if self.is_paused or self._is_working or self._closed:
             return
-        self._connection.engine.resume_reading(self.stream_id)
+        if self._receiving != _AWAITS_MEMORY:
+            self._connection.engine.resume_reading(self.stream_id)
         self._connection.schedule_flush()
         if self._request_end == _ENDED:
             self._deliver_end()
@@ -509,22 +546,24 @@ class Http2Call(Call):
         if self._closed:
             return
         connection, counts, size = self._connection, self.counts, len(message)
-        if size > LARGE_REPLY_BYTES:
-            error = connection.check_reply(size)
-            if error is not None:
-                self.fail(error)
-                return
+        if size > REPLY_BYTES_MAX:
+            self.fail(reply_too_large(size))
+            return
         counts.replied += 1
         counts.reply_bytes += size
         engine, prefix = connection.engine, size.to_bytes(PREFIX_BYTES, "big")  # a first 0: not compressed
-        if size > LARGE_REPLY_BYTES:  # it is not copied
-            engine.send_headers(self.stream_id, _RESPONSE)
-            engine.send_data(self.stream_id, (prefix, message))
-            engine.send_headers(self.stream_id, _OK, end_stream=True)
-        else:
+        if size <= LARGE_REPLY_BYTES:
             engine.send_response(self.stream_id, _RESPONSE, prefix + message, _OK)
+            self._end()
+            connection.schedule_flush()
+            return
+        engine.send_headers(self.stream_id, _RESPONSE)
+        engine.send_data(self.stream_id, (prefix, message))  # it is not copied
+        engine.send_headers(self.stream_id, _OK, end_stream=True)
         self._end()
         connection.schedule_flush()
+        self.client.reply_bytes = max(self.client.reply_bytes, size)
+        connection.port.enforce_response_limit()
 
     def reply_parts(self, head: bytes, parts: Sequence[bytes], size: int) -> None:
         """Send the only message without joining its parts first, and end the call."""
@@ -532,9 +571,8 @@ class Http2Call(Call):
             return
         connection, counts, engine = self._connection, self.counts, self._connection.engine
         length = len(head) + size
-        error = connection.check_reply(length)
-        if error is not None:
-            self.fail(error)
+        if length > REPLY_BYTES_MAX:
+            self.fail(reply_too_large(length))
             return
         counts.replied += 1
         counts.reply_bytes += length
@@ -638,6 +676,8 @@ class Http2Call(Call):
             return
         self.flush_batch()
         self._count_failure(error.code)
+        if error.code is Code.RESOURCE_EXHAUSTED and error.message in _REFUSALS:
+            self._connection.port.report_refusal(self.client, error.message)
         trailers = _failure(error.code, error.message, self._sent_headers)
         self._connection.engine.send_headers(self.stream_id, trailers, end_stream=True)
         self._end()
@@ -677,10 +717,16 @@ class Http2Call(Call):
         self._batch_bytes = 0
         self.reader = None
         connection.request_bytes -= self.request_bytes
-        connection.port.request_bytes -= self.request_bytes
+        connection.shared.request_bytes -= self.request_bytes
+        if self._receiving:
+            connection.shared.stop_receiving(self)
         connection.calls.pop(self.stream_id, None)
         if self.deadline is not None:
             connection.deadlines.discard(self)
+
+    def memory_of(self, size: int, part: object) -> int:
+        """Return 0 if the part is queued already, on any connection."""
+        return 0 if self.client.memory.holds(part) else size
 
     @property
     def pending_bytes(self) -> int:

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from etcdpy.http2 import RequestHeaders
+    from etcdpy.rpc.grpc.backpressure import Client
     from etcdpy.rpc.grpc.http2_calls import GrpcConnection
 
 # With more unread bytes of a body, the stream's window stays closed until the handler has read them.
@@ -43,6 +44,11 @@ class Http2Request(Request):
         self._has_ended = False
         self._drained = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
+
+    @property
+    def client(self) -> Client:
+        """What the connection uses of the server."""
+        return self._connection.client
 
     def run(self, task: asyncio.Task[None]) -> None:
         """Set the task of the handler. It is cancelled if the client disconnects."""

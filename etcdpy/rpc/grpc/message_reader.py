@@ -71,6 +71,14 @@ class MessageReader:
         return len(buffer) >= PREFIX_BYTES + size
 
     @property
+    def missing_bytes(self) -> int:
+        """What the next message still lacks; 0 if it is complete or its length is not known yet."""
+        buffer = self._buffer
+        if len(buffer) < PREFIX_BYTES or self._inflater is not None:
+            return 0
+        return max(0, PREFIX_BYTES + int.from_bytes(buffer[1:PREFIX_BYTES], "big") - len(buffer))
+
+    @property
     def is_compressed(self) -> bool:
         """Whether the next message must be decompressed. Also true for unknown flags."""
         return self._inflater is not None or self._buffer[0] != 0

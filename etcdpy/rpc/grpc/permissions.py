@@ -38,19 +38,23 @@ def token_of(call: Call) -> str | None:
 def auth_info(member: MemberView, call: Call) -> AuthInfo:
     """Return the caller, or `NO_USER` without a token or certificate.
 
+    From now on the connection takes its turns as this user.
+
     Raises:
         InvalidAuthToken: the token is invalid.
     """
     auth = member.state.auth
     token = token_of(call)
     if token is not None:
-        return auth.identify(token)
-    if member.config.client_cert_auth and GATEWAY_MARK not in call.metadata:
+        info = auth.identify(token)
+    elif member.config.client_cert_auth and GATEWAY_MARK not in call.metadata:
         name = call.certificate_name
-        if name is not None:
-            # An empty common name is treated like that of an unknown user.
-            return _named_user(name, auth.revision)
-    return NO_USER
+        # An empty common name is treated like that of an unknown user.
+        info = NO_USER if name is None else _named_user(name, auth.revision)
+    else:
+        return NO_USER
+    call.client.user = info.username
+    return info
 
 
 def user_info(member: MemberView, call: Call) -> AuthInfo:

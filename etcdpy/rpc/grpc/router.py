@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import DecodeError
 from mypy_extensions import mypyc_attr
 
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.rpc.grpc.backpressure import WRITE_BYTES_MAX, Backpressure, Need
 from etcdpy.rpc.grpc.call import Call
 from etcdpy.rpc.grpc.call_metrics import UNCOUNTED, CallMetrics
 from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error, unknown_path
@@ -64,12 +66,16 @@ class OnLearner(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """One RPC. `handler` receives the call and the request, which is empty for a BIDI_STREAM."""
+    """One RPC. `handler` receives the call and the request, which is empty for a BIDI_STREAM.
+
+    With `writes`, the call waits for its turn while its client has many proposals.
+    """
 
     path: str
     kind: Kind
     handler: Callable[[Call, bytes], None]
     on_learner: OnLearner = OnLearner.NEVER
+    writes: bool = False
 
 
 class LeaderRequirement:
@@ -108,6 +114,7 @@ class Router:
     def __init__(self, member: RoutedMember, methods: Iterable[Method]) -> None:
         self._member = member
         self.work = member.work
+        self.backpressure = Backpressure(member.work, lambda: member.leader_id != 0)
         self._methods = {method.path: method for method in methods}
         self.metrics = CallMetrics(self._methods.values())
         self.clock: Callable[[], float] | None = None
@@ -155,14 +162,18 @@ class Router:
                     self.leader_requirement.add(call)
             if metadata and member.state.auth.is_enabled and self._wait_for_token(method, call, data):
                 return
-            method.handler(call, data)
+            client = call.client
+            # Most calls pass without a look at the method, whose attributes are slow to read.
+            if (
+                client.waiting
+                or client.write_bytes * client.shared.writers >= WRITE_BYTES_MAX
+                or client.memory.used >= client.shared.short_bytes
+            ):
+                _handle_in_turn(method, call, data)
+            else:
+                method.handler(call, data)
         except FAULTS as error:
-            if isinstance(error, DecodeError) and method.kind is Kind.UNARY:
-                # As in etcd, such a call is not counted.
-                counts.started -= 1
-                counts.received_bytes -= len(data)
-                call.counts = UNCOUNTED
-            call.fail(to_rpc_error(error, in_stream=method.kind is not Kind.UNARY))
+            _fail(method, call, data, error)
 
     def _wait_for_token(self, method: Method, call: Call, data: bytes) -> bool:
         """Delay the call if this member may not have applied the login that created its token; return whether
@@ -192,6 +203,22 @@ class Router:
             call.pause_reading()  # until the method has set `on_message`
         self._member.confirm_read(start_call)
         return True
+
+
+def _handle_in_turn(method: Method, call: Call, data: bytes) -> None:
+    if not method.writes or call.client.admits(Need.WRITE):
+        method.handler(call, data)
+    else:
+        call.client.wait(call, Need.WRITE, len(data), partial(method.handler, call, data))
+
+
+def _fail(method: Method, call: Call, data: bytes, error: Exception) -> None:
+    if isinstance(error, DecodeError) and method.kind is Kind.UNARY:
+        # As in etcd, such a call is not counted.
+        call.counts.started -= 1
+        call.counts.received_bytes -= len(data)
+        call.counts = UNCOUNTED
+    call.fail(to_rpc_error(error, in_stream=method.kind is not Kind.UNARY))
 
 
 def _check_learner(method: Method, data: bytes) -> None:

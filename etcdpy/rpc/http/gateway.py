@@ -6,7 +6,8 @@ differences to 3.5.
 
 The response to a unary call is one JSON object. A stream is sent in chunks, one line `{"result":...}` for
 each message. The client sends the messages of its stream as consecutive JSON objects, and receives responses
-while it is still sending. Unread responses count as `pending_bytes`, as in gRPC.
+while it is still sending. Unread responses count as `pending_bytes`, and calls wait for memory and for their
+turns, as in gRPC.
 """
 
 from __future__ import annotations
@@ -22,10 +23,12 @@ from etcdpy.http1.http1_request import Http1Request
 from etcdpy.http1.messages import BodyTooLarge, Response
 from etcdpy.http1.responses import JSON
 from etcdpy.proto import election_pb2, lock_pb2, rpc_pb2
+from etcdpy.rpc.grpc.backpressure import Client
 from etcdpy.rpc.grpc.errors import Code, RpcError, message_too_large
+from etcdpy.rpc.grpc.http2_requests import Http2Request
 from etcdpy.rpc.grpc.request_headers import parse_timeout
 from etcdpy.rpc.grpc.router import Kind
-from etcdpy.rpc.http.gateway_call import GatewayCall
+from etcdpy.rpc.http.gateway_call import WHOLE_MESSAGE_COPIES, GatewayCall
 from etcdpy.rpc.http.gateway_json import (
     STEP_BYTES,
     JsonSplitter,
@@ -39,7 +42,7 @@ from etcdpy.rpc.http.gateway_websocket import WebSocketCall, browser_token
 from etcdpy.server.scheduler import SLICE_S
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import AsyncIterator, Iterator, Mapping
 
     from google.protobuf.descriptor import FileDescriptor
     from google.protobuf.message import Message
@@ -58,6 +61,8 @@ VALUES_MAX = 100_000
 # TCP cannot distinguish a client that half-closes its connection from one that has disconnected. Calls are
 # cancelled after this time, because a watch or a lock would otherwise wait forever.
 HALF_CLOSED_SECONDS = 1.0
+# The JSON that one step of the scheduler produces at most.
+SLICE_BYTES = 256 * 1024
 
 HTTP_STATUS = {
     Code.OK: 200,
@@ -110,8 +115,6 @@ class Gateway:
         self._receive_bytes_max = receive_bytes_max
         self.message_bytes_max = JSON_PER_BYTE * receive_bytes_max
         self._routes = dict(_routes(router))
-        # Large responses are encoded one at a time, to limit their memory and processor time.
-        self._large_response_lock = asyncio.Lock()
 
     @property
     def paths(self) -> list[str]:
@@ -136,26 +139,48 @@ class Gateway:
             return rpc_error_response(RpcError(Code.UNIMPLEMENTED, "Method Not Allowed"))
         try:
             timeout_s = _parse_timeout(request.headers)
-            if route.method.kind is Kind.BIDI_STREAM:
-                data = b""
-            else:
-                data = self.decode_request(route, await self._body(request))
         except RpcError as error:
             return rpc_error_response(error)
         loop = asyncio.get_running_loop()
-        deadline = None if timeout_s is None else loop.time() + timeout_s
-        call = GatewayCall(route.method.path, metadata_of(request.headers), request.remote, deadline)
-        call.transport = request.transport
-        call.start_deadline()
-        request.on_half_close = lambda: loop.call_later(HALF_CLOSED_SECONDS, call.cancel)
+        call = self._new_call(request, route, metadata_of(request.headers))
         try:
+            data = b""
+            if route.method.kind is not Kind.BIDI_STREAM:
+                try:
+                    data = await self._receive(request, route, call)
+                except RpcError as error:
+                    return rpc_error_response(error)
+            call.deadline = None if timeout_s is None else loop.time() + timeout_s
+            call.start_deadline()
+            request.on_half_close = lambda: loop.call_later(HALF_CLOSED_SECONDS, call.cancel)
             if not call.closed:
                 self._start_call(route, call, data)
             if route.method.kind is Kind.UNARY:
                 return await self._respond_unary(request, route, call)
+            call.copies = WHOLE_MESSAGE_COPIES
             return await self._respond_stream(request, route, call)
         finally:
-            call.cancel()
+            call.release()
+
+    def _new_call(self, request: Request, route: Route, metadata: dict[str, str]) -> GatewayCall:
+        """Return the call of a request. A connection of HTTP/1.1 has one at a time, so each is a client."""
+        shared = self._router.backpressure
+        client = request.client if isinstance(request, Http2Request) else Client(shared, request.remote)
+        call = GatewayCall(route.method.path, metadata, request.remote, None, client)
+        call.transport = request.transport
+        return call
+
+    async def _receive(self, request: Request, route: Route, call: GatewayCall) -> bytes:
+        """Return the only request of a call as protobuf bytes. Raises RpcError."""
+        body, size_max = request.body, self.message_bytes_max
+        if not body.is_complete and (body.length or 0) <= size_max:
+            await call.wait_to_receive(size_max if body.length is None else body.length)
+        try:
+            data = self.decode_request(route, await body.read(size_max))
+        except BodyTooLarge as error:
+            raise message_too_large(error.size, size_max) from None
+        call.received(len(data))
+        return data
 
     def _start_call(self, route: Route, call: GatewayCall, data: bytes) -> None:
         version = call.metadata.get("client-api-version")
@@ -169,9 +194,12 @@ class Gateway:
         token = browser_token(request)
         if token is not None:
             metadata.setdefault("authorization", token)
-        call = GatewayCall(route.method.path, metadata, request.remote, None)
-        call.transport = request.transport
-        return await WebSocketCall(self, route, call).run(request, partial(self._start_call, route))
+        call = self._new_call(request, route, metadata)
+        call.copies = WHOLE_MESSAGE_COPIES
+        try:
+            return await WebSocketCall(self, route, call).run(request, partial(self._start_call, route))
+        finally:
+            call.release()
 
     def decode_request(self, route: Route, text: bytes) -> bytes:
         """Convert a request from JSON to protobuf bytes. Raises RpcError."""
@@ -187,21 +215,24 @@ class Gateway:
             raise message_too_large(len(data), self._receive_bytes_max)
         return data
 
-    async def encode_response(self, route: Route, message: bytes) -> list[str]:
-        """Convert a response from protobuf bytes to slices of JSON. Other connections are served between."""
+    async def encode_response(self, route: Route, call: GatewayCall, message: bytes) -> list[str]:
+        """Convert a response from protobuf bytes to slices of JSON."""
         if len(message) <= STEP_BYTES:
             return [encode(route.response_type.FromString(message))]
-        async with self._large_response_lock:
-            slices, steps = [], []
-            until = perf_counter() + SLICE_S
-            for step in encode_in_steps(route.response_type, message, 0, len(message)):
-                steps.append(step)
-                if perf_counter() >= until:
-                    slices.append("".join(steps))
-                    steps = []
-                    await asyncio.sleep(0)
-                    until = perf_counter() + SLICE_S
-            return [*slices, "".join(steps)]
+        return [piece async for piece, _ in self._encode_in_turns(route, call, message)]
+
+    async def _encode_in_turns(
+        self, route: Route, call: GatewayCall, message: bytes
+    ) -> AsyncIterator[tuple[str, bool]]:
+        """Yield slices of JSON, each with whether it is the last one. Each is a step of the scheduler."""
+        steps = encode_in_steps(route.response_type, message, 0, len(message))
+        is_last = False
+        while not is_last:
+            encoded: asyncio.Future[tuple[str, bool]] = asyncio.get_running_loop().create_future()
+            self._router.work.add(partial(_encode_slice, steps, encoded), call.client)
+            piece, is_last = await encoded
+            if piece:
+                yield piece, is_last
 
     def encode_error(self, status: RpcError) -> str:
         """Return an error as JSON."""
@@ -213,15 +244,15 @@ class Gateway:
         status = call.status
         if status.code is not Code.OK:
             return rpc_error_response(status)
-        slices = await self.encode_response(route, call.take_messages()[0])
-        if len(slices) == 1:
-            return Response(200, slices[0], JSON, _FROM_GRPC)
-        await request.start_response({"Content-Type": JSON, **_FROM_GRPC})
-        for piece in slices:
-            # Not `write`, which waits for a slow client. The limits for unread responses only count what has
-            # been passed to the connection.
-            request.send(piece.encode())
-            await asyncio.sleep(0)
+        (message,) = call.take_messages()
+        if len(message) <= STEP_BYTES:
+            return Response(200, encode(route.response_type.FromString(message)), JSON, _FROM_GRPC)
+        async for piece, is_last in self._encode_in_turns(route, call, message):
+            if not request.status:
+                if is_last:
+                    return Response(200, piece, JSON, _FROM_GRPC)
+                await request.start_response({"Content-Type": JSON, **_FROM_GRPC})
+            await request.write(piece.encode())
         return None
 
     async def _respond_stream(self, request: Request, route: Route, call: GatewayCall) -> Response | None:
@@ -241,7 +272,7 @@ class Gateway:
             if messages:
                 if not request.status:
                     await request.start_response({"Content-Type": JSON, **_FROM_GRPC})
-                await self._write_results(request, route, messages)
+                await self._write_results(request, route, call, messages)
                 call.mark_written(messages)
             elif call.closed:
                 break
@@ -255,11 +286,13 @@ class Gateway:
             await request.write(last)
         return None
 
-    async def _write_results(self, request: Request, route: Route, messages: list[bytes]) -> None:
+    async def _write_results(
+        self, request: Request, route: Route, call: GatewayCall, messages: list[bytes]
+    ) -> None:
         """Write a line for each message of a stream. Short lines share one write."""
         lines: list[bytes] = []
         for message in messages:
-            slices = await self.encode_response(route, message)
+            slices = await self.encode_response(route, call, message)
             if len(slices) == 1:
                 lines.append(f'{{"result":{slices[0]}}}\n'.encode())
                 continue
@@ -300,16 +333,23 @@ class Gateway:
                 return
         call.half_close()
 
-    async def _body(self, request: Request) -> bytes:
-        """Return the whole body.
 
-        Raises:
-            RpcError: the body is larger than the largest message.
-        """
-        try:
-            return await request.body.read(self.message_bytes_max)
-        except BodyTooLarge as error:
-            raise message_too_large(error.size, self.message_bytes_max) from None
+def _encode_slice(steps: Iterator[str], encoded: asyncio.Future[tuple[str, bool]]) -> None:
+    """Set the result of `encoded` to the next slice and whether it is the last, unless it is cancelled."""
+    if encoded.done():
+        return
+    pieces: list[str] = []
+    size, until = 0, perf_counter() + SLICE_S
+    try:
+        for piece in steps:
+            pieces.append(piece)
+            size += len(piece)
+            if size >= SLICE_BYTES or perf_counter() >= until:
+                encoded.set_result(("".join(pieces), False))
+                return
+        encoded.set_result(("".join(pieces), True))
+    except Exception as error:  # noqa: BLE001  # raised in the task of the request
+        encoded.set_exception(error)
 
 
 def metadata_of(headers: Mapping[str, str]) -> dict[str, str]:

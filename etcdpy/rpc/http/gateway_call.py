@@ -5,40 +5,65 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
+from io import BytesIO
 from typing import TYPE_CHECKING
 
+from etcdpy.rpc.grpc.backpressure import SMALL_BYTES, Need
 from etcdpy.rpc.grpc.call import WRITABLE_BYTES, Call
 from etcdpy.rpc.grpc.errors import CALLER_CANCELED, CALLER_DEADLINE, Code, RpcError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from etcdpy.rpc.grpc.backpressure import Client
+
 # Size of the messages of a stream that are sent with one write.
 WRITE_BYTES_MAX = 256 * 1024
+# A message of a stream or a WebSocket is converted whole: it is in memory as protobuf, text and encoded text.
+WHOLE_MESSAGE_COPIES = 4
 
 
 class GatewayCall(Call):
-    """A call over the JSON gateway. The service uses the methods of `Call`, the gateway the others."""
+    """A call over the JSON gateway. The service uses the methods of `Call`, the gateway the others.
+
+    The gateway calls `release` at the end.
+
+    Attributes:
+        copies: how many times its size a message takes in memory until it is written.
+    """
 
     __slots__ = (
         "_changed",
         "_has_request_ended",
         "_is_above_writable",
+        "_long_reply",
         "_outgoing",
         "_outgoing_bytes",
-        "_parts",
         "_readable",
+        "_request_bytes",
+        "_reserved_bytes",
         "_status",
         "_timer",
         "clock",
+        "copies",
         "transport",
     )
 
-    def __init__(self, path: str, metadata: dict[str, str], peer: str, deadline: float | None) -> None:
-        super().__init__(path, metadata, peer, deadline)
+    def __init__(
+        self,
+        path: str,
+        metadata: dict[str, str],
+        peer: str,
+        deadline: float | None,
+        client: Client | None = None,
+    ) -> None:
+        super().__init__(path, metadata, peer, deadline, client)
+        self.copies = 1
+        self._reserved_bytes = 0
+        self._request_bytes = 0
         self._outgoing: deque[bytes] = deque()
         self._outgoing_bytes = 0
-        self._parts: list[bytes] = []
+        self._long_reply: BytesIO | None = None
         self._is_above_writable = False
         self._changed = asyncio.Event()
         self._readable = asyncio.Event()
@@ -63,6 +88,7 @@ class GatewayCall(Call):
             self.counts.sent(len(message))
             self._outgoing.append(message)
             self._outgoing_bytes += len(message)
+            self._reserve(self.copies * self._outgoing_bytes)
             self._is_above_writable = self._is_above_writable or self._outgoing_bytes > WRITABLE_BYTES
             self._changed.set()
 
@@ -71,17 +97,32 @@ class GatewayCall(Call):
         """True, so that large ranges are read in steps."""
         return True
 
+    def memory_of(self, size: int, part: object) -> int:
+        """Return the memory of a message and its copies. The gateway shares nothing between calls."""
+        return self.copies * size
+
+    def memory_of_long_reply(self, size: int) -> int:
+        """Return the memory of the whole message, which is collected before it is converted."""
+        return self.copies * size
+
+    def _reserve(self, total: int) -> None:
+        self.client.reserve(total - self._reserved_bytes)
+        self._reserved_bytes = total
+
     def start_long_reply(self, size: int) -> None:
-        """Do nothing: only gRPC sends the length first."""
+        """Begin to collect the message."""
+        self._long_reply = BytesIO()
+        self._reserve(self.copies * size)
 
     def continue_long_reply(self, parts: Sequence[bytes]) -> None:
         """Add the next bytes of the message."""
-        self._parts += parts
+        if self._long_reply is not None:
+            self._long_reply.writelines(parts)
 
     def finish(self) -> None:
         """End the call with status OK, after all queued messages."""
-        if self._parts:
-            self.send(b"".join(self._parts))
+        if self._long_reply is not None:
+            self.send(self._long_reply.getvalue())
         self._end(RpcError(Code.OK, ""))
 
     def fail(self, error: RpcError) -> None:
@@ -91,7 +132,8 @@ class GatewayCall(Call):
     def _end(self, status: RpcError) -> None:
         if self._status is None:
             self._status = status
-            self._parts = []
+            self._long_reply = None
+            self.client.shared.stop_receiving(self)
             # These are reference cycles between call and service.
             self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
             self._count(status.code)
@@ -147,6 +189,39 @@ class GatewayCall(Call):
         """End the call because the client has disconnected. Ignored if it has ended already."""
         self.abort(CALLER_CANCELED)
 
+    def release(self) -> None:
+        """End the call if it has not ended, and release its memory."""
+        self.cancel()
+        self._outgoing.clear()
+        self._reserve(0)
+        self.client.shared.request_bytes -= self._request_bytes
+        self._request_bytes = 0
+        if self.client.engine is None:  # the client has no other calls
+            self.client.drop_ended_calls()
+
+    async def wait_to_receive(self, size: int) -> None:
+        """Wait until there is memory for a request of this size, or the call has ended."""
+        client = self.client
+        if size <= SMALL_BYTES:
+            return
+
+        def start() -> None:
+            client.shared.start_receiving(self, size)
+            self._readable.set()
+
+        if client.admits(Need.REQUEST, size):
+            start()
+        else:
+            self._readable.clear()
+            client.wait(self, Need.REQUEST, size, start)
+            await self._readable.wait()
+
+    def received(self, size: int) -> None:
+        """Count the only request, which has arrived, in place of the memory that was reserved for it."""
+        self.client.shared.stop_receiving(self)
+        self.client.shared.request_bytes += size
+        self._request_bytes += size
+
     def abort(self, error: RpcError) -> None:
         """End the call with a status that does not come from its service."""
         self._end_request()
@@ -192,6 +267,7 @@ class GatewayCall(Call):
     def mark_written(self, messages: list[bytes]) -> None:
         """Subtract written messages from the pending bytes, and notify the service if it may send again."""
         self._outgoing_bytes -= sum(map(len, messages))
+        self._reserve(self.copies * self._outgoing_bytes)
         if self._is_above_writable and self._outgoing_bytes <= WRITABLE_BYTES:
             self._is_above_writable = False
             if self.on_writable is not None and not self.closed:

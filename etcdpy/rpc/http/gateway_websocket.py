@@ -39,7 +39,7 @@ class Codec(Protocol):
     def decode_request(self, route: Route, text: bytes) -> bytes:
         """Convert a request from JSON to protobuf bytes. Raises RpcError."""
 
-    async def encode_response(self, route: Route, message: bytes) -> list[str]:
+    async def encode_response(self, route: Route, call: GatewayCall, message: bytes) -> list[str]:
         """Convert a response from protobuf bytes to slices of JSON."""
 
     def encode_error(self, status: RpcError) -> str:
@@ -122,7 +122,7 @@ class WebSocketCall:
             while True:
                 messages = call.take_messages()
                 for message in messages:
-                    slices = await self._codec.encode_response(self._route, message)
+                    slices = await self._codec.encode_response(self._route, call, message)
                     if not is_unary:
                         slices[0] = '{"result":' + slices[0]
                         slices[-1] += "}"

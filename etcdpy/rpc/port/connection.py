@@ -9,19 +9,28 @@ supplies the name in the client's certificate.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from enum import Enum, auto
+from math import inf
 from typing import TYPE_CHECKING, Final, Protocol
 
-from etcdpy.http2 import PREFACE, Engine
+from etcdpy.http2 import PREFACE, Engine, ErrorCode
+from etcdpy.rpc.grpc.backpressure import STALL_S
 from etcdpy.rpc.grpc.errors import to_rpc_error
 from etcdpy.rpc.grpc.http2_calls import GrpcConnection
+from etcdpy.rpc.port.overload_report import Reason
 from etcdpy.server.errors import Stopped
 
 if TYPE_CHECKING:
     from etcdpy.rpc.port.port import Port
 
-# What the transport may buffer before it pauses the engine: two writes of the engine.
-WRITE_BUFFER_BYTES: Final = 512 * 1024
+# What the transport may buffer before it pauses the engine. The kernel's buffer keeps the network busy, and
+# data in the engine's queues is shared between connections.
+WRITE_BUFFER_BYTES: Final = 16 * 1024
+# A write may stay in the transport's buffer. While much does, writes are this small.
+SHORT_WRITE_BYTES: Final = 16 * 1024
+# Queued data that all connections together write before other work has a turn.
+TURN_WRITE_BYTES_MAX: Final = 1024 * 1024
 # What one connection may use of a turn of the event loop: a number of frames (a small request counts as one)
 # or TLS records, fewer if the responses are large, and one read of the socket. After a read of this size
 # uvloop would start the next one at once.
@@ -46,7 +55,6 @@ class Connection(asyncio.Protocol):
         "_closed_at",
         "_engine",
         "_first_bytes",
-        "_grpc",
         "_is_in_engine",
         "_is_over_budget",
         "_is_secure",
@@ -54,8 +62,11 @@ class Connection(asyncio.Protocol):
         "_opened_at",
         "_port",
         "_protocols",
-        "_transport",
+        "_socket_bytes",
+        "grpc",
         "is_flush_scheduled",
+        "is_in_backlog",
+        "transport",
     )
 
     def __init__(
@@ -71,28 +82,30 @@ class Connection(asyncio.Protocol):
         self._loop = port.loop
         self._is_secure = is_secure
         self._certificate_name = certificate_name
-        self._transport: asyncio.Transport
+        self.transport: asyncio.Transport
         self._opened_at = port.loop.time()
         self._first_bytes = b""
         self._engine: Engine | None = None
-        self._grpc: GrpcConnection | None = None
+        self.grpc: GrpcConnection | None = None
         self._is_in_engine = False
         """The engine is running, and its output will be handled when it returns: no flush needs to be
         scheduled."""
         self._is_over_budget = False
         self.is_flush_scheduled = False
+        self.is_in_backlog = False
+        self._socket_bytes = 0
         self._closed_at: float | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register with the port, which limits the number of connections."""
-        if self._port.add(self):
+        if self._port.add(self, transport):
             self.start(transport)
         else:
             transport.abort()  # type: ignore[attr-defined]  # uvloop's transports derive from nothing
 
     def start(self, transport: asyncio.BaseTransport) -> None:
         """Start on a transport that is registered with the port."""
-        self._transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
+        self.transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
         if self._is_secure and transport.get_extra_info("ssl_object").selected_alpn_protocol() == "h2":
             self._start_http2(b"")
 
@@ -107,7 +120,7 @@ class Connection(asyncio.Protocol):
         self._is_in_engine = False
         if engine.has_more or len(data) >= TURN_BYTES_MAX:
             self._continue_next_turn()
-        grpc = self._grpc
+        grpc = self.grpc
         if grpc is not None and grpc.calls:
             # Calls are running, and this turn will probably answer many of them. Clients send a PING with
             # almost every batch of requests; sending its acknowledgement with the responses saves a system
@@ -121,7 +134,7 @@ class Connection(asyncio.Protocol):
         """Pause reading until the next turn of the loop, so that other connections are served."""
         if not self._is_over_budget:
             self._is_over_budget = True
-            self._transport.pause_reading()
+            self.transport.pause_reading()
         self._loop.call_soon(self._continue)
 
     def _continue(self) -> None:
@@ -132,19 +145,19 @@ class Connection(asyncio.Protocol):
             self.data_received(b"")
         if not engine.has_more:
             self._is_over_budget = False
-            self._transport.resume_reading()
+            self.transport.resume_reading()
 
     def _detect_protocol(self, data: bytes) -> None:
         """Start HTTP/2 or hand over to HTTP/1.1, once the received bytes show which it is."""
         first = self._first_bytes = self._first_bytes + data
         if self._protocols is ServedProtocols.HTTP or not PREFACE.startswith(first[: len(PREFACE)]):
             if self._protocols is ServedProtocols.GRPC:
-                self._transport.abort()
+                self.transport.abort()
                 return
             successor = self._port.http1(self._port.remove)
             self._port.replace(self, successor)
-            self._transport.set_protocol(successor)
-            successor.connection_made(self._transport)
+            self.transport.set_protocol(successor)
+            successor.connection_made(self.transport)
             successor.data_received(first)
         elif len(first) >= len(PREFACE):
             self._first_bytes = b""
@@ -152,13 +165,14 @@ class Connection(asyncio.Protocol):
 
     def _start_http2(self, first: bytes) -> None:
         port = self._port
-        self._transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
-        grpc = self._grpc = GrpcConnection(port, _peer_name(self._transport), self.schedule_flush)
-        grpc.transport = self._transport
+        self.transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
+        grpc = self.grpc = GrpcConnection(port, peer_name(self.transport), self.schedule_flush)
+        grpc.transport = self.transport
         if self._is_secure:
             grpc.serves_http = self._protocols is ServedProtocols.ALL
             grpc.certificate_name = self._certificate_name
-        self._engine = grpc.engine = Engine(grpc, port.http2_limits, now=self._loop.time())
+        engine = Engine(grpc, port.http2_limits, now=self._loop.time(), memory=port.backpressure.memory)
+        self._engine = grpc.engine = grpc.client.engine = engine
         if first:
             self.data_received(first)
         else:
@@ -172,36 +186,71 @@ class Connection(asyncio.Protocol):
 
     def flush(self) -> None:
         """Write the engine's output, and close the transport when the engine has ended the connection."""
-        engine, grpc = self._engine, self._grpc
-        if engine is None or grpc is None or self._transport.is_closing():
+        engine, grpc = self._engine, self.grpc
+        if engine is None or grpc is None or self.transport.is_closing():
             return
         if grpc.batching_calls:
             grpc.flush_batches()
+        shared, queue = grpc.shared, self._port.flush_queue
+        bytes_max = (
+            TURN_WRITE_BYTES_MAX if shared.socket_bytes < shared.short_bytes // 2 else SHORT_WRITE_BYTES
+        )
+        if self.is_in_backlog or queue.written_bytes >= TURN_WRITE_BYTES_MAX:
+            bytes_max = 0
+        queued_before = engine.queued_bytes
         # `on_writable` callbacks may queue more data. It is written in a later turn.
         self._is_in_engine = True
-        data = engine.data_to_send()
+        data = engine.data_to_send(bytes_max)
         self._is_in_engine = False
-        if engine.queued_bytes != grpc.unread_bytes:
-            grpc.update_unread_bytes()
         if data:
-            self._transport.write(data)
-        has_output = engine.has_output
+            if queued_before:
+                queue.written_bytes += len(data)
+            self.transport.write(data)
+        if shared.waiting_clients:
+            shared.wake()
+        has_output = queued_before > 0 and engine.has_output
         if engine.closed or (engine.is_draining and engine.drained and not has_output):
-            self._closed_at = self._loop.time()
-            self._transport.close()
-        elif has_output or grpc.batching_calls:
+            self._close(engine, grpc)
+            return
+        if has_output and not self.is_in_backlog:
+            self.is_in_backlog = True
+            queue.add_to_backlog(self)
+        if grpc.batching_calls:
             self.schedule_flush()
+
+    def _close(self, engine: Engine, grpc: GrpcConnection) -> None:
+        self._closed_at = self._loop.time()
+        self.transport.close()
+        fault = engine.fault
+        if fault is not None and fault.code == ErrorCode.ENHANCE_YOUR_CALM:
+            reason = Reason.UNREAD_CONNECTION if engine.is_stalled else Reason.FLOOD
+            self._port.report.ended(reason, grpc.client.address, grpc.client.user, fault.reason)
+
+    def close_unread(self) -> None:
+        """End the connection, because all clients together leave too many responses unread."""
+        engine, grpc = self._engine, self.grpc
+        assert engine is not None and grpc is not None, "a connection without responses"  # noqa: PT018
+        detail = "too many bytes of responses are not read"
+        self._port.report.ended(Reason.UNREAD_CONNECTION, grpc.client.address, grpc.client.user, detail)
+        engine.close(ErrorCode.ENHANCE_YOUR_CALM, detail)
+        self.schedule_flush()
 
     def pause_writing(self) -> None:
         """Pause the engine's output: the transport's buffer is full."""
         if self._engine is not None:
             self._engine.pause_writing()
+            self._set_socket_bytes(self.transport.get_write_buffer_size())
 
     def resume_writing(self) -> None:
         """Resume the engine's output."""
         if self._engine is not None:
+            self._set_socket_bytes(0)
             self._engine.resume_writing()
             self.flush()
+
+    def _set_socket_bytes(self, size: int) -> None:
+        self._port.backpressure.socket_bytes += size - self._socket_bytes
+        self._socket_bytes = size
 
     def eof_received(self) -> bool:
         """Close the transport. gRPC clients half-close their socket only when they disconnect."""
@@ -210,12 +259,14 @@ class Connection(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         """End all calls of the connection and remove it from the port."""
         self._port.remove(self)
-        if self._engine is not None and self._grpc is not None:
+        if self._engine is not None and self.grpc is not None:
             self._is_in_engine = True
             self._engine.connection_lost()
-            self._grpc.update_unread_bytes()
-            self._grpc.batching_calls.clear()
-            self._engine = self._grpc = None  # reference cycles would keep the buffers until a collection
+            self._set_socket_bytes(0)
+            self.grpc.client.drop_ended_calls()
+            self.grpc.shared.wake()
+            self.grpc.batching_calls.clear()
+            self._engine = self.grpc = None  # reference cycles would keep the buffers until a collection
 
     @property
     def idle_since(self) -> float | None:
@@ -229,32 +280,36 @@ class Connection(asyncio.Protocol):
         """Check timeouts: of the engine, of the first bytes, and of closing."""
         if self._closed_at is not None:
             if now >= self._closed_at + self._port.limits.closing_seconds:
-                self._transport.abort()
-        elif self._engine is not None:
+                self.transport.abort()
+        elif self._engine is not None and self.grpc is not None:
+            client = self.grpc.client
             self._is_in_engine = True
-            self._engine.tick(now)
+            unread = self._engine.tick(now, STALL_S if client.shared.is_short else inf)
+            self.grpc.restore_window()
             self._is_in_engine = False
+            if unread:
+                self._port.report.ended(Reason.UNREAD_STREAM, client.address, client.user, count=unread)
             self.flush()
         elif now >= self._opened_at + self._port.http2_limits.preface_seconds:
-            self._transport.abort()
+            self.transport.abort()
 
     def shutdown(self) -> None:
         """Refuse new calls, end streams, and close the connection when the other calls have ended."""
-        if self._engine is None or self._grpc is None:
-            self._transport.abort()
+        if self._engine is None or self.grpc is None:
+            self.transport.abort()
             return
         self._engine.shutdown(self._loop.time())
-        self._grpc.end_streams(to_rpc_error(Stopped()))
+        self.grpc.end_streams(to_rpc_error(Stopped()))
         self.flush()
 
     def abort(self) -> None:
         """Close at once."""
-        self._transport.abort()
+        self.transport.abort()
 
     @property
     def open_calls(self) -> int:
         """Number of running calls."""
-        return 0 if self._grpc is None else len(self._grpc.calls)
+        return 0 if self.grpc is None else len(self.grpc.calls)
 
     @property
     def open_streams(self) -> int:
@@ -282,12 +337,18 @@ class FlushQueue:
 
     One turn of raft completes requests of many connections. Each connection is added once, however many of
     its calls have ended, and all are flushed together: at the end of that turn, or in the next turn of the
-    event loop.
+    event loop. Connections with more queued data than one write takes are in the *backlog*, and take turns.
+
+    Attributes:
+        written_bytes: the queued data that connections have written since the last `flush`.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._connections: list[Flushable] = []
+        self._backlog: deque[Connection] = deque()
+        self._is_backlog_scheduled = False
+        self.written_bytes = 0
 
     def add(self, connection: Flushable) -> None:
         """Schedule a flush. The connection must not be in the queue."""
@@ -295,19 +356,49 @@ class FlushQueue:
             self._loop.call_soon(self.flush)
         self._connections.append(connection)
 
+    def add_to_backlog(self, connection: Connection) -> None:
+        """Give a connection a turn after the others of the backlog. It must not be among them."""
+        self._backlog.append(connection)
+        self._schedule_backlog()
+
     def flush(self) -> None:
         """Flush all connections. Those added meanwhile are flushed in the next turn of the loop."""
         connections, self._connections = self._connections, []
+        self.written_bytes = 0
         for connection in connections:
             connection.is_flush_scheduled = False
             try:
                 connection.flush()
             except Exception as error:  # noqa: BLE001  # must stop neither other connections nor the member
-                context = {"message": "failed to write to a connection", "exception": error}
-                self._loop.call_exception_handler(context)
+                self._report(error)
+
+    def _schedule_backlog(self) -> None:
+        if not self._is_backlog_scheduled:
+            self._is_backlog_scheduled = True
+            self._loop.call_soon(self._flush_backlog)
+
+    def _flush_backlog(self) -> None:
+        self._is_backlog_scheduled = False
+        self.written_bytes = 0
+        for _ in range(len(self._backlog)):
+            connection = self._backlog.popleft()
+            connection.is_in_backlog = False
+            try:
+                connection.flush()
+            except Exception as error:  # noqa: BLE001  # as in `flush`
+                self._report(error)
+            if self.written_bytes >= TURN_WRITE_BYTES_MAX:
+                break
+        self.written_bytes = 0
+        if self._backlog:
+            self._schedule_backlog()
+
+    def _report(self, error: Exception) -> None:
+        self._loop.call_exception_handler({"message": "failed to write to a connection", "exception": error})
 
 
-def _peer_name(transport: asyncio.Transport) -> str:
+def peer_name(transport: asyncio.BaseTransport) -> str:
+    """Return the address of a connection's client."""
     name = transport.get_extra_info("peername")
     if not isinstance(name, tuple) or len(name) < 2:
         return str(name or "unix")

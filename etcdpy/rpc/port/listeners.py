@@ -18,6 +18,7 @@ from etcdpy.http2 import Limits
 from etcdpy.memory import memory_bytes
 from etcdpy.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.rpc.port.connection import Connection, ServedProtocols
+from etcdpy.rpc.port.overload_report import OverloadReport
 from etcdpy.rpc.port.port import Port, PortLimits
 from etcdpy.rpc.port.scheme_detection import UndecidedConnection
 from etcdpy.rpc.port.timer_wheel import TimerWheel
@@ -38,6 +39,8 @@ if TYPE_CHECKING:
 # gRPC messages may exceed --max-request-bytes by this. The member then refuses them with etcd's error.
 GRPC_OVERHEAD_BYTES = 512 * 1024
 BACKLOG = 1024
+# What a client may send on a stream before the server has admitted its request; as in etcd.
+FIRST_WINDOW_BYTES = 65_535
 # Least memory for requests and for responses, even on the smallest machine.
 HELD_BYTES_MIN = 64 * 1024 * 1024
 # The value of `--metrics` that enables the timing of calls.
@@ -84,8 +87,9 @@ class Listeners:
         if config.metrics == EXTENSIVE:
             router.clock = time.perf_counter
         self.http, self._metrics_http = (HttpServer(one.handle, self._report) for one in (site, metrics_site))
+        report = OverloadReport(router.backpressure, log, self._loop.time)
         self.port, self._metrics_port = (
-            Port(router, self._deadlines, http2_limits(config), limits, http, self._loop)
+            Port(router, self._deadlines, http2_limits(config), limits, http, self._loop, report)
             for http in (self.http, self._metrics_http)
         )
         self._metrics_servers: list[asyncio.Server] = []
@@ -182,8 +186,7 @@ class Listeners:
         now = self._loop.time()
         self.port.tick(now)
         self._metrics_port.tick(now)
-        self.http.close_slow_readers(now)
-        self._metrics_http.close_slow_readers(now)
+        self.port.report_slowed_clients()
 
     def _enable_slow_call_warnings(self) -> None:
         """Log slow calls if the flag was set. Not by default, because every call has to be timed for it."""
@@ -249,6 +252,7 @@ def http2_limits(config: Config) -> Limits:
     """Return the limits of HTTP/2 connections."""
     return Limits(
         streams_max=min(config.max_concurrent_streams, Limits().streams_max),
+        first_window_bytes=FIRST_WINDOW_BYTES,
         writable_bytes=WRITABLE_BYTES,
         ping_interval_seconds=config.grpc_keepalive_min_time_s,
         keepalive_seconds=config.grpc_keepalive_interval_s,

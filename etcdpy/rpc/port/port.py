@@ -11,15 +11,19 @@ from dataclasses import dataclass
 from heapq import nsmallest
 from typing import TYPE_CHECKING, Final, Protocol
 
+from etcdpy.http1.connection import ServerConnection
+from etcdpy.logs.logger import Logger
 from etcdpy.metrics import Family
-from etcdpy.rpc.port.connection import FlushQueue
+from etcdpy.rpc.grpc.backpressure import REQUEST_TOO_SLOW, STALL_S
+from etcdpy.rpc.port.connection import Connection, FlushQueue, peer_name
+from etcdpy.rpc.port.overload_report import OverloadReport, Reason
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from etcdpy.http1.server import HttpServer
     from etcdpy.http2 import Limits
-    from etcdpy.rpc.grpc.http2_calls import GrpcConnection
+    from etcdpy.rpc.grpc.backpressure import Client
     from etcdpy.rpc.grpc.request_headers import Routes
     from etcdpy.rpc.grpc.router import Router
     from etcdpy.rpc.port.timer_wheel import TimerWheel
@@ -28,6 +32,10 @@ if TYPE_CHECKING:
 # A full port closes this many idle connections at once, because their descriptors are released a little
 # later.
 IDLE_CLOSED_MAX: Final = 50
+# Closing a connection with less unread data would gain little: each one may have a small response.
+CLOSED_BYTES_MIN: Final = 256 * 1024
+# A client with this many steps in the scheduler counts as slowed down.
+SLOWED_STEPS_MIN: Final = 32
 
 
 class PortConnection(Protocol):
@@ -59,15 +67,11 @@ class PortLimits:
     """How long a connection must have been idle to be replaced."""
     receive_bytes_max: int
     """Length of one gRPC message."""
-    request_bytes_max: int = 256 * 1024 * 1024
-    """Bytes of one connection's unfinished requests: partly received, or waiting for a quorum. HTTP/2 windows
-    are returned as bytes arrive, so only this limits ten thousand requests that never end."""
     request_bytes_total_max: int = 1024 * 1024 * 1024
-    """The same for all connections. When it is reached, each connection may still use an equal share."""
+    """Bytes of all unfinished requests: partly received, or waiting for a quorum. Large requests wait in the
+    client long before this is reached. Then each connection may still use an equal share."""
     response_bytes_total_max: int = 2 * 1024 * 1024 * 1024
-    """Bytes of responses that clients have not read. Above it large responses are refused. If watch events
-    still exceed it, the connection with the most unread bytes is closed. `http2.Limits` limits a single
-    connection."""
+    """Memory of all responses that clients have not read; `rpc.grpc.backpressure` divides it."""
     handshake_seconds: float = 10.0
     """For the TLS handshake: an unfinished one occupies a connection and OpenSSL's buffers."""
     closing_seconds: float = 5.0
@@ -83,8 +87,7 @@ class Port:
         connections: all registered connections.
         flush_queue: connections with data to write.
         refused: number of connections closed at once because there were too many.
-        request_bytes: bytes of all unfinished requests.
-        response_bytes: bytes of all responses that clients have not read.
+        report: tells the operator about clients that are slowed down or disconnected.
     """
 
     def __init__(
@@ -95,7 +98,11 @@ class Port:
         limits: PortLimits,
         http1: HttpServer,
         loop: asyncio.AbstractEventLoop,
+        report: OverloadReport | None = None,
     ) -> None:
+        self.backpressure = router.backpressure
+        self.backpressure.set_limits(limits.request_bytes_total_max, limits.response_bytes_total_max)
+        self.report = report or OverloadReport(self.backpressure, Logger.silent(), loop.time)
         self.router = router
         self.work = router.work
         self.deadlines = deadlines
@@ -107,19 +114,30 @@ class Port:
         self.flush_queue = FlushQueue(loop)
         self.connections: set[PortConnection] = set()
         self.refused = 0
-        self.request_bytes = 0
-        self.response_bytes = 0
-        self._unread: dict[GrpcConnection, int] = {}
         self._is_closing = False
         self._empty = asyncio.Event()
 
-    def add(self, connection: PortConnection) -> bool:
+    @property
+    def request_bytes(self) -> int:
+        """Bytes of all unfinished requests."""
+        return self.backpressure.request_bytes
+
+    @property
+    def response_bytes(self) -> int:
+        """Memory of all responses that clients have not read."""
+        return self.backpressure.memory.used
+
+    def add(self, connection: PortConnection, transport: asyncio.BaseTransport | None = None) -> bool:
         """Register a new connection; return False if it must be closed. In a full port it replaces an idle
         one, so that idle clients block neither health probes nor active clients.
         """
         is_full = len(self.connections) >= self.limits.connections_max
         if self._is_closing or (is_full and not self._close_idle()):
             self.refused += 1
+            if not self._is_closing:
+                self.report.ended(
+                    Reason.TOO_MANY_CONNECTIONS, "" if transport is None else peer_name(transport)
+                )
             return False
         self.connections.add(connection)
         return True
@@ -133,6 +151,7 @@ class Port:
         # Several at once, because each search goes through all connections.
         for _, _, connection in nsmallest(min(len(self.connections) // 100 + 1, IDLE_CLOSED_MAX), idle):
             self.connections.discard(connection)
+            self.report.ended(Reason.IDLE_CONNECTION, _address_of(connection))
             connection.abort()
         return bool(idle)
 
@@ -147,39 +166,63 @@ class Port:
         self.connections.remove(connection)
         self.connections.add(successor)
 
-    def set_unread_bytes(self, connection: GrpcConnection, size: int) -> None:
-        """Update the number of response bytes that a client has not read. If the total is too large, close
-        the connection with the most.
+    def accepts_requests(self, size: int) -> bool:
+        """Return whether one connection may have this many bytes of requests: if the total is within its
+        limit, or if they are no more than an equal share of it.
         """
-        self.response_bytes += size - self._unread.pop(connection, 0)
-        if size:
-            self._unread[connection] = size
-            if self.response_bytes > self.limits.response_bytes_total_max:
-                self.loop.call_soon(self._close_slow_readers)
+        limit = self.limits.request_bytes_total_max
+        return self.request_bytes <= limit or size * max(1, len(self.connections)) <= limit
 
-    def _close_slow_readers(self) -> None:
+    def report_refusal(self, client: Client, message: str) -> None:
+        """Report that a call was refused because too many wait."""
+        self.report.ended(Reason.TOO_MANY_REQUESTS, client.address, client.user, message)
+
+    def enforce_response_limit(self) -> None:
+        """Close the connections with the most unread data while all responses exceed their limit.
+
+        This is the last resort against responses that cannot wait, such as those of committed writes.
+        """
         while self.response_bytes > self.limits.response_bytes_total_max:
-            largest = max(self._unread, key=self._unread.__getitem__)
-            largest.close_slow_reader()
-            self.set_unread_bytes(largest, 0)
-
-    def is_within_share(self, size: int) -> bool:
-        """Return whether this many bytes of requests are within one connection's share of the total limit.
-
-        Checked when that limit is reached, so that a few connections cannot use up everything.
-        """
-        return size * len(self.connections) <= self.limits.request_bytes_total_max
-
-    def accepts_response(self, unread_bytes: int, size: int) -> bool:
-        """Return whether a large response may be queued. `unread_bytes` is the connection's total including
-        it."""
-        total_max = self.limits.response_bytes_total_max
-        return self.response_bytes + size <= total_max or unread_bytes * len(self.connections) <= total_max
+            connections = [one for one in self.connections if isinstance(one, Connection)]
+            largest = max(connections, key=lambda one: one.queued_bytes, default=None)
+            if largest is None or largest.queued_bytes < CLOSED_BYTES_MIN:
+                return
+            largest.close_unread()
 
     def tick(self, now: float) -> None:
-        """Check the timeouts of all connections. Called about once a second."""
+        """Check the timeouts of all connections and of waiting calls. Called about once a second."""
+        shared = self.backpressure
         for connection in list(self.connections):
             connection.tick(now)
+        self.enforce_response_limit()
+        self._close_unread_http(now)
+        for call in shared.overdue_requests(now):
+            self.report.ended(Reason.SLOW_REQUEST, call.peer, call.client.user)
+            call.abort(REQUEST_TOO_SLOW)
+        for client in {client for clients in shared.waiting.values() for client in clients}:
+            client.drop_ended_calls()
+        shared.wake()
+
+    def report_slowed_clients(self) -> None:
+        """Let the report find the clients that are slowed down. Called about once a second."""
+        connections = [one.grpc for one in self.connections if isinstance(one, Connection)]
+        self.report.tick(
+            {
+                grpc.client: list(grpc.calls.values())
+                for grpc in connections
+                if grpc is not None and grpc.client.waiting_steps >= SLOWED_STEPS_MIN
+            }
+        )
+
+    def _close_unread_http(self, now: float) -> None:
+        """While memory is short, close the HTTP/1.1 connections whose clients read nothing."""
+        connections = [one for one in self.connections if isinstance(one, ServerConnection)]
+        unsent = sum(one.unsent_bytes for one in connections)
+        if self.response_bytes + unsent >= self.backpressure.short_bytes:
+            for connection in connections:
+                if connection.is_stuck(now, STALL_S):
+                    self.report.ended(Reason.UNREAD_CONNECTION, peer_name(connection.transport))
+                    connection.abort()
 
     def families(self) -> Iterator[Family]:
         """Yield the metrics of the port: what clients use, each with its limit."""
@@ -203,6 +246,7 @@ class Port:
             yield Family.single(f"etcdpy_client_{name}_limit", "gauge", f"{what}: the limit.", limit)
         text = "Connections of clients that were closed as they came because there were too many."
         yield Family.single("etcdpy_client_connections_refused_total", "counter", text, self.refused)
+        yield from self.report.families()
 
     async def close(self, grace_s: float) -> None:
         """Refuse new connections, let running requests finish for `grace_s`, then abort the rest."""
@@ -221,3 +265,8 @@ class Port:
                 await asyncio.wait_for(self._empty.wait(), seconds)
             except TimeoutError:
                 pass
+
+
+def _address_of(connection: PortConnection) -> str:
+    """Return the client's address, or nothing during a TLS handshake."""
+    return peer_name(connection.transport) if isinstance(connection, Connection | ServerConnection) else ""

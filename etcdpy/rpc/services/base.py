@@ -57,12 +57,21 @@ class Service:
 
     def propose_canonical(self, call: Call, kind: str, data: bytes, done: Done | None = None) -> None:
         """Propose a serialized request. It must be in canonical form (`rpc.grpc.request_decoding`)."""
-        member = self._member
-        done = done or (lambda result: self.send_result(call, result))
-        if member.state.auth.is_enabled:
-            member.propose(kind, data, done, auth_info(member, call))
+        member, client = self._member, call.client
+        info = auth_info(member, call) if member.state.auth.is_enabled else None
+        cost = client.start_write(len(data))
+
+        def applied(result: Result) -> None:
+            client.end_write(cost)
+            if done is None:
+                self.send_result(call, result)
+            else:
+                done(result)
+
+        if info is None:
+            member.propose(kind, data, applied)
         else:
-            member.propose(kind, data, done)
+            member.propose(kind, data, applied, info)
 
     def send_result(self, call: Call, result: Result) -> None:
         """Send a result's response with its revision in the header, or fail the call with its error."""

@@ -18,7 +18,7 @@ from etcdpy.rpc.grpc.permissions import check_admin, token_of, user_info
 from etcdpy.rpc.grpc.request_decoding import decode_request
 from etcdpy.rpc.grpc.router import Kind, Method
 from etcdpy.rpc.services.base import Service
-from etcdpy.rpc.services.kv import run_read
+from etcdpy.rpc.services.range_call import run_read
 
 if TYPE_CHECKING:
     from etcdpy.rpc.grpc.call import Call

@@ -42,7 +42,7 @@ class InternalCall(Call):
         self, path: str, caller: Call, on_response: Callable[[bytes], None], on_error: OnError
     ) -> None:
         """`caller` is the client's call, whose metadata and deadline are used."""
-        super().__init__(path, caller.metadata, caller.peer, caller.deadline)
+        super().__init__(path, caller.metadata, caller.peer, caller.deadline, caller.client)
         self.caller = caller
         self._on_response = on_response
         self._on_error = on_error

@@ -26,7 +26,7 @@ from etcdpy.rpc.grpc.router import Kind, Method
 from etcdpy.rpc.services.base import Service
 from etcdpy.server.errors import NoSpace, Stopped
 from etcdpy.server.lease_lists import Listings, list_leases
-from etcdpy.server.proposals import Result
+from etcdpy.server.proposals import Done, Result
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -54,7 +54,7 @@ class Lease(Service):
         """Return the methods of this service for the router."""
         service = "/etcdserverpb.Lease/"
         return [
-            Method(service + "LeaseGrant", Kind.UNARY, self.grant),
+            Method(service + "LeaseGrant", Kind.UNARY, self.grant, writes=True),
             Method(service + "LeaseRevoke", Kind.UNARY, self.revoke),
             Method(service + "LeaseKeepAlive", Kind.BIDI_STREAM, self.keep_alive),
             Method(service + "LeaseTimeToLive", Kind.UNARY, self.time_to_live),
@@ -89,7 +89,7 @@ class Lease(Service):
         """Respond with the remaining time of a lease and, if requested, its keys."""
         request = decode_request(LeaseTimeToLiveRequest, data)
         member = self._member
-        done = partial(self.send_result, call)
+        done: Done = partial(self.send_result, call)
         if member.state.auth.is_enabled:
             user_info(member, call)
             if request.keys:
@@ -97,7 +97,10 @@ class Lease(Service):
                     return
                 check_lease_keys(member, call, [request.ID])
                 done = partial(self._send_keys, call, member.state.auth.revision)
-        member.lease_time_to_live(request, done)
+        if request.keys:
+            call.client.read_in_turn(call, lambda end: member.lease_time_to_live(request, _then(done, end)))
+        else:
+            member.lease_time_to_live(request, done)
 
     def _send_keys(self, call: Call, auth_revision: int, result: Result) -> None:
         """Send the keys of a lease. Fails if permissions have changed since the request to the leader."""
@@ -111,7 +114,12 @@ class Lease(Service):
         member = self._member
         if member.state.auth.is_enabled:
             user_info(member, call)
+        call.client.read_in_turn(call, partial(self._list_leases, call, data))
+
+    def _list_leases(self, call: Call, data: bytes, end: Callable[[], None]) -> None:
+        member = self._member
         if self._awaits_leases(call, data, self.leases):
+            end()
             return
         response, revision = LeaseLeasesResponse(), member.state.store.revision
         lessor = member.state.lessor
@@ -132,6 +140,7 @@ class Lease(Service):
                 call.reply(self.header(revision) + b"".join(pieces))
             else:
                 call.fail(to_rpc_error(error))
+            end()
 
         self._listings.run(list_leases(lessor.leases(), member.work.rows_max, add), listed)
 
@@ -150,6 +159,14 @@ class Lease(Service):
 
         lessor.when_loaded(partial(self._member.work.add, repeat))
         return True
+
+
+def _then(done: Done, end: Callable[[], None]) -> Done:
+    def both(result: Result) -> None:
+        done(result)
+        end()
+
+    return both
 
 
 class _Reply:

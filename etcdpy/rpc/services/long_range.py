@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.rpc.grpc.response_encoding import LIST_BYTES_MIN, EncodedList
@@ -14,7 +13,6 @@ if TYPE_CHECKING:
     from etcdpy.mvcc.range_cache import CacheKey
     from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.member_view import MemberView
-    from etcdpy.rpc.services.paged_reads import ResponseMemory
     from etcdpy.server.apply.large_txn_response import OpenRange
 
 
@@ -25,7 +23,7 @@ class LongRange(LargeResponse):
     has changed. Until then equal requests can wait for its response, and afterwards that is cached.
 
     Attributes:
-        followers: each is called in a later step: with the response, or with None if it has to read itself.
+        followers: each is called with the response, or with None if it has to read the range itself.
     """
 
     def __init__(
@@ -34,7 +32,6 @@ class LongRange(LargeResponse):
         call: Call,
         head: bytes,
         opened: OpenRange,
-        memory: ResponseMemory,
         cache_key: CacheKey | None,
         on_read: Callable[[bool], None],
     ) -> None:
@@ -48,7 +45,6 @@ class LongRange(LargeResponse):
             head,
             [opened],
             lambda ranges: [ranges[0], ranges[0].tail],
-            memory,
             RESPONSE_BYTES_MAX,
             on_read,
         )
@@ -69,4 +65,4 @@ class LongRange(LargeResponse):
                 cache.add(key, encoded, encoded.size)
         followers, self.followers = self.followers, []
         for follower in followers:
-            self._member.work.add(partial(follower, encoded))
+            follower(encoded)

@@ -192,7 +192,7 @@ class _SnapshotStream:
     def _schedule(self) -> None:
         if not self._is_scheduled:
             self._is_scheduled = True
-            self._scheduler.add(self._send_chunk)
+            self._scheduler.add(self._send_chunk, self._call.client)
 
     def _send_chunk(self) -> None:
         self._is_scheduled = False

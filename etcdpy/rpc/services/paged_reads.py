@@ -1,15 +1,18 @@
 """Responses to Range and Txn whose keys are read in several steps of the member's scheduler.
 
 Such a response is one message, and gRPC sends its length first. It is collected in memory while it is read.
-If it becomes too large for that, the rest is only measured. Then the keys are read a second time, only as
-fast as the client receives them.
+If it becomes too large for that, or memory is short, the rest is only measured. Then the keys are read a
+second time, only as fast as the client receives them.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.rpc.grpc.backpressure import Need
+from etcdpy.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.rpc.grpc.errors import FAULTS, REPLY_BYTES_MAX, reply_too_large, to_rpc_error
 from etcdpy.rpc.grpc.response_encoding import EncodedList, encode_kvs, kv_fields, range_tail
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
@@ -30,11 +33,14 @@ if TYPE_CHECKING:
 RESPONSE_BYTES_MAX: Final = 16 << 20
 TXN_RESPONSE_BYTES_MAX: Final = 1 << 20
 RESPONSE_KEYS_MAX: Final = 1 << 16
-# All responses that are being collected. Further ones are read twice.
-COLLECTED_BYTES_MAX: Final = 4 * RESPONSE_BYTES_MAX
 # With more unsent bytes than this, the next chunk is read when the client has received some of them.
 PENDING_BYTES_MAX: Final = 1 << 20
 CHUNK_BYTES: Final = 1 << 18
+# The steps of a read whose client may not buffer (`Client.may_buffer`).
+LEAN_CHUNK_BYTES: Final = 16 * 1024
+LEAN_ROWS: Final = 128
+# Memory of an index entry in a reader, with its key.
+ROW_BYTES: Final = 200
 
 _HEADER = b"\x0a"  # header = 1 in all responses
 _EMPTY_HEADER = b"\x0a\x00"
@@ -44,18 +50,13 @@ _RESPONSE_RANGE = b"\x0a"  # ResponseOp.response_range = 1
 _RESPONSE_TXN = b"\x22"  # ResponseOp.response_txn = 4
 
 
-class ResponseMemory:
-    """The bytes of the responses that a member is collecting. The port does not count them yet."""
-
-    def __init__(self) -> None:
-        self.used = 0
-
-
 class PagedRead:
     """Base class of the calls that read ranges in steps: schedules the steps and closes the ranges.
 
     Args:
         on_read: called with True once everything has been read, or with False if the call ends earlier.
+        may_wait: whether it waits for memory. The response of a committed write must not be lost to a
+            compaction meanwhile.
     """
 
     def __init__(
@@ -64,9 +65,14 @@ class PagedRead:
         call: Call,
         readers: Sequence[Reader],
         on_read: Callable[[bool], None] | None = None,
+        *,
+        may_wait: bool = True,
     ) -> None:
         self._member = member
         self._call = call
+        self._client = call.client
+        self._may_wait = may_wait
+        self._reader_bytes = 0
         self._store = member.state.store
         self._readers = readers
         self._on_read = on_read
@@ -76,7 +82,14 @@ class PagedRead:
     def _close(self) -> None:
         for reader in self._readers:
             reader.close()
+        self._readers = ()
+        self._reserve_readers()
         self._report_read(success=False)
+
+    def _reserve_readers(self) -> None:
+        size = ROW_BYTES * sum(reader.rows_in_memory for reader in self._readers)
+        self._client.reserve(size - self._reader_bytes)
+        self._reader_bytes = size
 
     def _report_read(self, *, success: bool) -> None:
         on_read, self._on_read = self._on_read, None
@@ -87,10 +100,32 @@ class PagedRead:
         """Run a step in the member's scheduler. Does nothing if one is scheduled already."""
         if not self._is_scheduled:
             self._is_scheduled = True
-            self._member.work.add(lambda: self._run(step))
+            self._client.running_reads += 1
+            self._member.work.add(partial(self._run, step), self._client)
+
+    def _wait(self, need: Need, size: int, step: Callable[[], None]) -> None:
+        """Run a step when there is memory for it."""
+        self._is_scheduled = True
+        self._client.wait(self._call, need, size, partial(self._resume, step))
+
+    def _resume(self, step: Callable[[], None]) -> None:
+        self._client.running_reads += 1
+        self._run(step)
+
+    def _schedule_chunk(self, step: Callable[[], None]) -> None:
+        """Schedule the step that sends the next chunk, unless the client has enough to read for now."""
+        pending_max = PENDING_BYTES_MAX if self._client.may_buffer else WRITABLE_BYTES
+        if self._is_scheduled or self._call.pending_bytes > pending_max:
+            return
+        if not self._may_wait or self._client.admits(Need.CHUNK):
+            self._schedule(step)
+        else:
+            self._wait(Need.CHUNK, 0, step)
 
     def _run(self, step: Callable[[], None]) -> None:
         self._is_scheduled = False
+        self._client.running_reads -= 1
+        self._client.shared.wake()
         if self._call.closed:
             self._close()
             return
@@ -98,6 +133,7 @@ class PagedRead:
             if self._member.state.store is not self._store:
                 raise Stopped  # a snapshot from the leader has replaced the store
             step()
+            self._reserve_readers()
         except FAULTS as error:
             self._close()
             self._call.fail(to_rpc_error(error))
@@ -137,6 +173,7 @@ class LargeResponse(PagedRead):
         make_parts: called with the measured ranges; returns the other parts of the message in their order.
         bytes_max: a larger response is read twice, if the transport can send it while it is read.
         on_read: see PagedRead; the ranges count as read when they have been measured.
+        may_wait: see PagedRead.
     """
 
     def __init__(
@@ -146,15 +183,16 @@ class LargeResponse(PagedRead):
         head: bytes,
         ranges: Sequence[OpenRange],
         make_parts: Callable[[Sequence[MeasuredRange]], list[Part]],
-        memory: ResponseMemory,
         bytes_max: int,
         on_read: Callable[[bool], None] | None = None,
+        *,
+        may_wait: bool = True,
     ) -> None:
-        super().__init__(member, call, [one.reader for one in ranges], on_read)
+        super().__init__(member, call, [one.reader for one in ranges], on_read, may_wait=may_wait)
         self._head = head
         self._make_parts = make_parts
-        self._memory = memory
-        self._bytes_max = bytes_max
+        self._bytes_max = bytes_max if call.client.may_buffer else 0
+        self._is_buffered_whole = call.memory_of_long_reply(1) > 0
         self._is_collecting = True
         self._collected_bytes = 0
         self._collected_keys = 0
@@ -172,7 +210,7 @@ class LargeResponse(PagedRead):
     def _free_memory(self) -> None:
         """Stop collecting the response."""
         self._is_collecting = False
-        self._memory.used -= self._collected_bytes
+        self._client.reserve(-self._collected_bytes)
         self._collected_bytes = 0
         for measured in self._measured:
             measured.fields = []
@@ -186,11 +224,11 @@ class LargeResponse(PagedRead):
         measured.fields += fields
         self._collected_keys += len(kvs)
         self._collected_bytes += size
-        self._memory.used += size
+        self._client.reserve(size)
         if self._call.supports_long_reply and (
             self._collected_bytes > self._bytes_max
             or self._collected_keys > RESPONSE_KEYS_MAX
-            or self._memory.used > COLLECTED_BYTES_MAX
+            or self._client.shared.is_short
         ):
             self._free_memory()
 
@@ -198,8 +236,9 @@ class LargeResponse(PagedRead):
         measured = self._unmeasured[0]
         self._add(measured, measured.reader.read())
         if measured.reader.at_end:
-            # Of the many sorted ranges that a Txn may have, only one at a time is in memory.
-            measured.reader.rewind(len(self._measured) == 1)
+            # Of the many sorted ranges that a Txn may have, only one at a time is in memory. None is while
+            # the response may wait for memory.
+            measured.reader.rewind(len(self._measured) == 1 and not self._is_buffered_whole)
             self._unmeasured.popleft()
         if self._unmeasured:
             self._schedule(self._measure_next)
@@ -212,20 +251,26 @@ class LargeResponse(PagedRead):
                 collected += [part] if isinstance(part, bytes) else part.fields
             self._reply(EncodedList(collected, _size_of(parts)))
         else:
-            self._start_long_reply([self._head, *parts])
+            self._parts = deque([self._head, *parts])
+            size = _size_of(self._parts)
+            if size > REPLY_BYTES_MAX:
+                raise reply_too_large(size)
+            memory = self._call.memory_of_long_reply(size)
+            if memory and self._may_wait and not self._client.admits(Need.MESSAGE, memory):
+                self._wait(Need.MESSAGE, memory, partial(self._start_long_reply, size))
+            else:
+                self._start_long_reply(size)
 
     def _reply(self, encoded: EncodedList) -> None:
         self._close()
         self._call.reply_parts(self._head, encoded.parts, encoded.size)
 
-    def _start_long_reply(self, parts: list[Part]) -> None:
-        """Send the length. From here on the call can only be finished or reset."""
-        self._parts = deque(parts)
-        size = _size_of(parts)
-        if size > REPLY_BYTES_MAX:
-            raise reply_too_large(size)
+    def _start_long_reply(self, size: int) -> None:
+        """Send the length. From then on the call can only be finished or reset."""
         self._call.start_long_reply(size)
-        self._call.on_writable = lambda: self._schedule(self._send)
+        if self._is_buffered_whole:
+            self._may_wait = False  # it has all its memory
+        self._call.on_writable = partial(self._schedule_chunk, self._send)
         self._schedule(self._send)
 
     def _send(self) -> None:
@@ -237,15 +282,21 @@ class LargeResponse(PagedRead):
                 self._call.continue_long_reply([part])
                 parts.popleft()
                 continue
-            self._call.continue_long_reply(encode_kvs(part.reader.read(0, CHUNK_BYTES)))
+            self._call.continue_long_reply(encode_kvs(self._read_chunk(part.reader)))
             if part.reader.at_end:
                 part.reader.close()
                 parts.popleft()
             break
         if not parts:
             self._finish()
-        elif self._call.pending_bytes < PENDING_BYTES_MAX:
-            self._schedule(self._send)
+        else:
+            self._schedule_chunk(self._send)
+
+    def _read_chunk(self, reader: Reader) -> list[bytes]:
+        if self._client.may_buffer or self._is_buffered_whole:
+            return reader.read(0, CHUNK_BYTES)
+        reader.rows_max = min(reader.rows_max, LEAN_ROWS)
+        return reader.read(0, LEAN_CHUNK_BYTES)
 
 
 def send_txn_response(
@@ -253,7 +304,8 @@ def send_txn_response(
     encoded_header: bytes,
     call: Call,
     response: TxnResponse | LargeTxnResponse,
-    memory: ResponseMemory,
+    *,
+    may_wait: bool = True,
 ) -> None:
     """Respond to a Txn, after reading the rest of its ranges."""
     if not isinstance(response, LargeTxnResponse):
@@ -267,7 +319,8 @@ def send_txn_response(
         revisions = [one.revision for one in response.ranges]
         return _txn_parts(response.response, zip(revisions, ranges, strict=True))[0]
 
-    LargeResponse(member, call, encoded_header, response.ranges, make_parts, memory, TXN_RESPONSE_BYTES_MAX)
+    ranges = response.ranges
+    LargeResponse(member, call, encoded_header, ranges, make_parts, TXN_RESPONSE_BYTES_MAX, may_wait=may_wait)
 
 
 def _txn_parts(response: TxnResponse, ranges: Iterator[tuple[int, MeasuredRange]]) -> tuple[list[Part], int]:

@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from etcdpy.proto.rpc_pb2 import TxnRequest
     from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.member_view import MemberView
-    from etcdpy.rpc.services.paged_reads import ResponseMemory
 
 
 class StoreAt:
@@ -57,13 +56,11 @@ class RangeCompareTxn(PagedRead):
         header: Callable[[int], bytes],
         call: Call,
         request: TxnRequest,
-        memory: ResponseMemory,
         on_read: Callable[[bool], None],
     ) -> None:
         super().__init__(member, call, (), on_read)
         self._header = header
         self._request = request
-        self._memory = memory
         self._begin()
 
     def _begin(self) -> None:
@@ -100,6 +97,4 @@ class RangeCompareTxn(PagedRead):
         self._store.metrics.count_txn(
             len(request.compare) + len(request.success if succeeded else request.failure)
         )
-        send_txn_response(
-            self._member, self._header(self._reader.revision), self._call, response, self._memory
-        )
+        send_txn_response(self._member, self._header(self._reader.revision), self._call, response)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.mvcc import MvccError
@@ -9,7 +10,7 @@ from etcdpy.mvcc.values import STEP_BYTES
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.rpc.grpc.permissions import check_read
 from etcdpy.rpc.grpc.response_encoding import encode_stream_chunk, range_tail
-from etcdpy.rpc.services.paged_reads import PENDING_BYTES_MAX, PagedRead
+from etcdpy.rpc.services.paged_reads import LEAN_CHUNK_BYTES, LEAN_ROWS, PagedRead
 from etcdpy.wire.parts import total_size
 
 if TYPE_CHECKING:
@@ -48,7 +49,7 @@ class RangeStream(PagedRead):
             in_key_order.sort_target = RangeRequest.KEY
             self._reader, self._is_sorted = store.open_range(in_key_order), False
         super().__init__(member, call, [self._reader, self._sorted])
-        call.on_writable = lambda: self._schedule(self._send)
+        call.on_writable = partial(self._schedule_chunk, self._send)
         self._schedule(self._send)
 
     def _send(self) -> None:
@@ -64,8 +65,7 @@ class RangeStream(PagedRead):
             return
         if kvs:
             self._call.send_parts(encode_stream_chunk(b"", kvs, b""))
-        if self._call.pending_bytes < PENDING_BYTES_MAX:
-            self._schedule(self._send)
+        self._schedule_chunk(self._send)
 
     def _read(self) -> list[bytes]:
         """Return the next chunk, or an empty list while it is incomplete.
@@ -76,8 +76,12 @@ class RangeStream(PagedRead):
         chunk_bytes = self._member.config.max_request_bytes
         started = clock()
         try:
-            # The first chunk has its ten keys, however large they are.
-            kvs = reader.read(self._chunk_keys, max(FIRST_CHUNK_KEYS * chunk_bytes, STEP_BYTES))
+            if self._client.may_buffer or self._request.sort_target != RangeRequest.KEY:
+                # The first chunk has its ten keys, however large they are.
+                kvs = reader.read(self._chunk_keys, max(FIRST_CHUNK_KEYS * chunk_bytes, STEP_BYTES))
+            else:
+                reader.rows_max = min(reader.rows_max, LEAN_ROWS)
+                kvs = reader.read(min(self._chunk_keys, LEAN_ROWS), LEAN_CHUNK_BYTES)
         except MvccError:
             reads.observe(self._read_s + clock() - started, success=False)
             raise

@@ -5,7 +5,8 @@ streams that use the same watch id share the whole response.
 
 There is no queue for slow clients here. While too many bytes of a stream are unsent, `deliver` refuses
 events, and the hub remembers the position of each watcher. The stream resumes the hub when the bytes have
-been sent. Responses to requests cannot be refused, so requests are not read in the meantime.
+been sent. The same happens while the server has no memory for the events. Responses to requests cannot be
+refused, so requests are not read in the meantime.
 """
 
 from __future__ import annotations
@@ -15,6 +16,8 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.auth import AuthError, AuthOldRevision, InvalidAuthToken, PermissionDenied, UserEmpty
 from etcdpy.mvcc.watch import EmptyWatchRange
 from etcdpy.proto.rpc_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
+from etcdpy.rpc.grpc.backpressure import SMALL_BYTES, Need
+from etcdpy.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.rpc.grpc.permissions import auth_info
 from etcdpy.rpc.grpc.request_decoding import decode_request
@@ -38,7 +41,7 @@ PENDING_BYTES_MAX: Final = 1024 * 1024
 GRPC_OVERHEAD_BYTES: Final = 512 * 1024
 
 # Larger events are not copied into each response. This is below the size of any fragment.
-COPIED_BYTES_MAX: Final = 128 * 1024
+COPIED_BYTES_MAX: Final = SMALL_BYTES
 # Larger events are not joined, which would take more than a millisecond.
 JOINED_BYTES_MAX: Final = 2 * 1024 * 1024
 
@@ -85,7 +88,9 @@ class WatchStream:
         self._next_id = 0
         self._progress_requests = 0
         self._is_reading = True
+        self._shared = call.client.shared
         self._has_refused = False
+        self._awaits_memory = False
         self._is_open = False
         self._fragment_bytes = member.config.max_request_bytes + GRPC_OVERHEAD_BYTES
 
@@ -115,7 +120,8 @@ class WatchStream:
                 self._send_progress()
             case _:
                 pass
-        if self._is_reading and self._call.pending_bytes > PENDING_BYTES_MAX:
+        pending_max = WRITABLE_BYTES if self._shared.is_short else PENDING_BYTES_MAX
+        if self._is_reading and self._call.pending_bytes > pending_max:
             self._is_reading = False
             self._call.pause_reading()
 
@@ -219,10 +225,13 @@ class WatchStream:
     # Callbacks of the hub.
 
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
-        """Send events in one response, or return False while the client is slow."""
+        """Send events in one response, or return False while the client is slow or memory is short."""
         call = self._call
         if call.pending_bytes > PENDING_BYTES_MAX:
             self._has_refused = True
+            return False
+        shared = self._shared
+        if shared.memory.used >= shared.short_bytes and not self._has_memory(events):
             return False
         watch_id = watcher.watch_id
         response = events.response_cache.get(watch_id)
@@ -234,6 +243,22 @@ class WatchStream:
             response = events.response_cache[watch_id] = prefix + events.data
         call.send(response)
         return True
+
+    def _has_memory(self, events: EncodedEvents) -> bool:
+        """Return whether there is memory for the events. If not, resume the watchers when there is."""
+        call, size = self._call, events.size
+        if size > COPIED_BYTES_MAX:
+            size = call.memory_of(size, events.largest_part)
+        if call.client.admits(Need.MESSAGE, size):
+            return True
+        if not self._awaits_memory:
+            self._awaits_memory = True
+            call.client.wait(call, Need.MESSAGE, size, self._resume_with_memory)
+        return False
+
+    def _resume_with_memory(self) -> None:
+        self._awaits_memory = False
+        self._hub.resume(self)
 
     def _send_large(self, watcher: Watcher, prefix: bytes, events: EncodedEvents) -> None:
         """Send events without copying them for each watcher."""

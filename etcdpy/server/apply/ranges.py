@@ -36,6 +36,13 @@ class Reader(Protocol):
     def rows_max(self) -> int:
         """The rows after which a step ends."""
 
+    @rows_max.setter
+    def rows_max(self, rows: int) -> None: ...
+
+    @property
+    def rows_in_memory(self) -> int:
+        """The number of index entries that the reader keeps between its steps."""
+
     def read(self, keys_max: int = 0, bytes_max: int = STEP_BYTES) -> list[bytes]:
         """Do one step and return the next serialized key-values, which may be none before the end."""
 

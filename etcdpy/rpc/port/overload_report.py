@@ -1,0 +1,128 @@
+"""Tells the operator which clients are slowed down, refused or disconnected: in the log, in metrics, and for
+`etcdpyctl doctor`. Metrics have no label for each client, and log lines are limited in rate.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
+from enum import Enum
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.metrics import Family, labels
+from etcdpy.rpc.grpc.backpressure import Need
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+    from etcdpy.logs.logger import Logger
+    from etcdpy.rpc.grpc.backpressure import Backpressure, Client
+    from etcdpy.rpc.grpc.call import Call
+
+LOG_INTERVAL_S: Final = 10.0
+# Of the slowed clients, those with the most waiting calls are named.
+NAMED_CLIENTS_MAX: Final = 3
+
+
+class Reason(Enum):
+    """Why a call or a connection was ended. The values are log messages, the names are labels."""
+
+    UNREAD_STREAM = "reset a stream that is not read while memory is short"
+    UNREAD_CONNECTION = "closed the connection of a client that does not read its responses"
+    SLOW_REQUEST = "ended a call whose request does not arrive while memory is short"
+    TOO_MANY_REQUESTS = "refused a call because too many wait"
+    FLOOD = "closed the connection of a client that exceeds a limit of HTTP/2"
+    TOO_MANY_CONNECTIONS = "refused a connection because there are too many"
+    IDLE_CONNECTION = "closed an idle connection to make room for a new one"
+
+
+@dataclass(frozen=True, slots=True)
+class SlowedClient:
+    """A client whose calls have been waiting for their turn for more than a second.
+
+    Attributes:
+        calls: the number of its waiting calls by method, the most frequent first.
+        held_bytes: the size of its responses in memory.
+    """
+
+    user: str
+    address: str
+    calls: dict[str, int]
+    held_bytes: int
+
+
+class OverloadReport:
+    """The report of one server.
+
+    Attributes:
+        slowed: the clients to be named, as of the last tick.
+        slowed_count: the number of all slowed clients.
+    """
+
+    def __init__(self, shared: Backpressure, log: Logger, clock: Callable[[], float]) -> None:
+        self._shared = shared
+        self._log = log
+        self._clock = clock
+        self._ended = dict.fromkeys(Reason, 0)
+        self._logged_at: dict[Reason | None, float] = {}
+        self._were_waiting: set[Client] = set()
+        self.slowed: list[SlowedClient] = []
+        self.slowed_count = 0
+
+    def ended(self, reason: Reason, address: str, user: str = "", detail: str = "", count: int = 1) -> None:
+        """Record that the server has ended calls or a connection of a client."""
+        self._ended[reason] += count
+        if self._is_due(reason):
+            fields = {"remote-addr": address, "user": user, "detail": detail}
+            known = {name: text for name, text in fields.items() if text}
+            self._log.warn(reason.value, **known, total=self._ended[reason])
+
+    def tick(self, queued: Mapping[Client, Sequence[Call]]) -> None:
+        """Find the slowed clients. Called about once a second.
+
+        Args:
+            queued: the clients with a backlog in the scheduler, with their calls.
+        """
+        waiting = {client: list(calls) for client, calls in queued.items()}
+        for need, clients in self._shared.waiting.items():
+            for client in clients.keys() - queued.keys():
+                waiting.setdefault(client, []).extend(waiter.call for waiter in client.waiting[need])
+        slowed = sorted(waiting.keys() & self._were_waiting, key=lambda client: -len(waiting[client]))
+        self._were_waiting = set(waiting)
+        self.slowed_count = len(slowed)
+        self.slowed = [_describe(client, waiting[client]) for client in slowed[:NAMED_CLIENTS_MAX]]
+        if self.slowed and self._is_due(None):
+            for one in self.slowed:
+                fields = {"remote-addr": one.address, "user": one.user, "waiting-calls": one.calls}
+                sizes = {"response-bytes": one.held_bytes, "slowed-clients": self.slowed_count}
+                self._log.warn("slowing down a client", **fields, **sizes)
+
+    def _is_due(self, topic: Reason | None) -> bool:
+        now = self._clock()
+        if now < self._logged_at.get(topic, -inf) + LOG_INTERVAL_S:
+            return False
+        self._logged_at[topic] = now
+        return True
+
+    def families(self) -> Iterator[Family]:
+        """Yield the metrics."""
+        shared = self._shared
+        text = "Clients whose calls have been waiting for their turn for more than a second."
+        yield Family.single("etcdpy_clients_slowed", "gauge", text, self.slowed_count)
+        text = "Calls that wait for their turn or for memory, by what they need."
+        waiting = Family("etcdpy_client_waiting_calls", "gauge", text)
+        waits = Family("etcdpy_client_waits_total", "counter", "Times that a call had to wait, by its need.")
+        for need in Need:
+            waiting.add(shared.waiting_calls(need), labels(need=need.value))
+            waits.add(shared.waits[need], labels(need=need.value))
+        text = "Calls and connections of clients that were refused or ended because of a limit."
+        ended = Family("etcdpy_client_ended_total", "counter", text)
+        for reason, count in self._ended.items():
+            ended.add(count, labels(reason=reason.name.lower()))
+        yield from (waiting, waits, ended)
+
+
+def _describe(client: Client, calls: list[Call]) -> SlowedClient:
+    methods = Counter(call.path.rpartition("/")[2] for call in calls)
+    return SlowedClient(client.user, client.address, dict(methods.most_common()), client.held_bytes)
