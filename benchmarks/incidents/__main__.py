@@ -8,10 +8,17 @@ could not run on this machine.
 
 import sys
 
-from . import large, leases, peers, store, volumes
+from . import large, leases, overload, peers, store, volumes
 from .runner import main
 
-INCIDENTS = (*leases.INCIDENTS, *peers.INCIDENTS, *store.INCIDENTS, *large.INCIDENTS, *volumes.INCIDENTS)
+INCIDENTS = (
+    *leases.INCIDENTS,
+    *peers.INCIDENTS,
+    *store.INCIDENTS,
+    *large.INCIDENTS,
+    *overload.INCIDENTS,
+    *volumes.INCIDENTS,
+)
 
 if __name__ == "__main__":
     sys.exit(main(INCIDENTS, __doc__))

@@ -186,6 +186,10 @@ func (b *bystanders) probe(kind string, s settings, client *clientv3.Client) fun
 		return func(ctx context.Context) error {
 			return errorOf(kv.Range(ctx, &pb.RangeRequest{Key: key, Serializable: true}))
 		}
+	case "get":
+		return func(ctx context.Context) error { return errorOf(kv.Range(ctx, &pb.RangeRequest{Key: key})) }
+	case "list":
+		return func(ctx context.Context) error { return errorOf(kv.Range(ctx, prefixRange(s.prefix))) }
 	case "put":
 		return func(ctx context.Context) error { return errorOf(kv.Put(ctx, &pb.PutRequest{Key: key})) }
 	case "grant":

@@ -86,7 +86,7 @@ type operation func(ctx context.Context, client *clientv3.Client, n int) error
 func main() {
 	s := settings{}
 	flag.StringVar(&s.endpoint, "endpoint", "127.0.0.1:2379", "host:port of the server, or https://host:port, whose certificate is not verified")
-	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill, watch or prepared; of Kubernetes: stream, pages, update, replace, fresh or apiserver; for incidents: batch, grant, role, user or standby")
+	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill, watch or prepared; of Kubernetes: stream, pages, update, replace, fresh or apiserver; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for incidents: batch, grant, role, user or standby")
 	flag.IntVar(&s.connections, "connections", 10, "client connections")
 	flag.IntVar(&s.callers, "callers", 100, "concurrent calls")
 	flag.IntVar(&s.count, "count", 10000, "total number of calls; for watch: of puts")
@@ -109,7 +109,7 @@ func main() {
 	flag.IntVar(&s.batch, "batch", 128, "for -op batch: puts in each Txn")
 	flag.Int64Var(&s.lease, "lease", 0, "for -op batch: lease of the keys")
 	flag.Int64Var(&s.ttl, "ttl", leaseSeconds, "for -op grant and standby: seconds to live of a lease")
-	flag.StringVar(&s.probes, "probes", "read", "for -op standby, at each of several endpoints: livez, read, put, grant, ttl or renew, with commas")
+	flag.StringVar(&s.probes, "probes", "read", "for -op standby, at each of several endpoints: livez, read, get, list, put, grant, ttl or renew, with commas")
 	flag.IntVar(&s.renewers, "renewers", 0, "for -op standby: leases that are renewed three times per TTL; 0: one at each endpoint, continuously")
 	flag.StringVar(&s.user, "user", "", "name:password")
 	flag.Parse()
@@ -122,6 +122,10 @@ func main() {
 	switch s.operation {
 	case "watch":
 		result = fanOut(s, connectNow(s))
+	case "busy":
+		result = busyConnection(s, connectNow(s)[0])
+	case "large-events":
+		result = largeEvents(s, connectNow(s))
 	case "prepared":
 		call := preparedCall(s)
 		result = measure(s, func() outcome { return drive(s, []*clientv3.Client{nil}, call) })
@@ -237,6 +241,9 @@ func (s settings) randomKey() func(n int) string {
 func prepare(s settings, first *clientv3.Client) operation {
 	if fill := fillOperation(s); fill != nil {
 		return fill
+	}
+	if flood := floodOperation(s); flood != nil {
+		return flood
 	}
 	value := strings.Repeat("v", s.valueBytes)
 	drawn := s.randomKey()
