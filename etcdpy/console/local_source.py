@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import grpc
 
-from etcdpy.client.errors import DeadlineExceeded, Unavailable
+from etcdpy.client.errors import DeadlineExceeded, EtcdError, Unavailable
 from etcdpy.doctor.certificates import certificates_in
 from etcdpy.doctor.metrics import parse_metrics
 from etcdpy.doctor.observations import ClockOffset, Contact, Port
@@ -60,6 +60,8 @@ class LocalSource:
 
     def call(self, rpc: UnaryRpc[Request, Response], request: Request, token: str) -> Response:
         """Call Status or MemberList. Raises EtcdError."""
+        if not isinstance(request, pb.StatusRequest | pb.MemberListRequest):
+            raise EtcdError("every user may see the console's report, so it has nothing that needs root")
         if isinstance(request, pb.MemberListRequest) and request.linearizable:
             self._confirm_read()
         read: Callable[[], Message] = self._status if isinstance(request, pb.StatusRequest) else self._members

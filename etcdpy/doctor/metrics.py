@@ -93,6 +93,7 @@ def parse_metrics(text: str) -> Metrics:
         history_id=int(labels_of("etcdpy_history_info").get("history_id", "0"), 16),
         volumes=tuple(Volume(name, sizes[name], free) for name, free in available.items() if name in sizes),
         flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},
+        slowed_clients=int(value("etcdpy_clients_slowed")),
         backup=backup if series[_UNARCHIVED_AGE] else None,
     )
 

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
 
     from etcdpy.doctor.causes import Failure
     from etcdpy.proto import rpc_pb2 as pb
+    from etcdpy.proto.overload_pb2 import SlowedClient
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +92,7 @@ class Metrics:
     volumes: tuple[Volume, ...] = ()
     flags: Mapping[str, str] = field(default_factory=dict)
     backup: Backup | None = None
+    slowed_clients: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,6 +159,7 @@ class Contact:
         read_s: how long the quorum took to confirm a read; infinite if it did not, None if that is unknown.
         metrics_problem: why there are no metrics.
         reports_no_leader: it has said so, although it sends neither a status nor metrics.
+        slowed: the clients that it slows down most, if it names them.
     """
 
     url: str
@@ -172,6 +175,7 @@ class Contact:
     metrics: Metrics | None = None
     metrics_problem: str = ""
     reports_no_leader: bool = False
+    slowed: tuple[SlowedClient, ...] = ()
     clock: ClockOffset | None = None
     port: Port | None = None
 

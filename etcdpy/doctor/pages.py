@@ -37,6 +37,7 @@ PAGES: Final = {
     "quota": "alerts.md#etcdquotanearlyfull",
     "fragmented": "space.md",
     "never-compacted": "space.md",
+    "slowed-client": "doctor.md#a-client-that-is-slowed-down",
     "slow-disk": "alerts.md#etcdslowfsync",
     "slow-network": "alerts.md#etcdslowpeer",
     "frequent-elections": "alerts.md#etcdleaderchangesoften",

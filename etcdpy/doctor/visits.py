@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import time
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
@@ -13,6 +14,7 @@ from etcdpy.doctor import threads
 from etcdpy.doctor.observations import Hash
 from etcdpy.doctor.sources import AUTH_ERRORS
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.overload_pb2 import SlowedClientsRequest, SlowedClientsResponse
 from etcdpy.proto.sizes import human_bytes
 
 if TYPE_CHECKING:
@@ -21,6 +23,9 @@ if TYPE_CHECKING:
     from etcdpy.doctor.observations import Contact
     from etcdpy.doctor.sources import Source
 
+SLOWED_CLIENTS: Final = rpcs.UnaryRpc(
+    "/etcdpy.Overload/SlowedClients", SlowedClientsRequest, SlowedClientsResponse
+)
 NO_RESPONSE: Final = "no response in time"
 # Databases up to this size are compared without `--hash`. A member reads that within about a second.
 SMALL_DATABASE_BYTES: Final = 32_000_000
@@ -86,6 +91,10 @@ class Visit:
                 self._confirm_read()
             self.ask_status()
         self.contact = self.source.with_details(self.contact)
+        if self.contact.metrics is not None and self.contact.metrics.slowed_clients:
+            with suppress(EtcdError):  # only root learns the names
+                response = self.source.call(SLOWED_CLIENTS, SlowedClientsRequest(), self.token)
+                self.contact = replace(self.contact, slowed=tuple(response.clients))
 
     def examine_again(self) -> None:
         """Repeat the examination of a member that has confirmed a read, and note whether its view stays."""

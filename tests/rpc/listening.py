@@ -190,10 +190,11 @@ class GrpcPeer(Peer):
         self.goaway: bytes | None = None
         self._decoder = Decoder(table_bytes=4096, list_bytes_max=1 << 20, fields_max=1000)
 
-    def send_preface(self, window: int = 2**31 - 1) -> None:
-        """Open the HTTP/2 connection, with this receive window for each stream."""
+    def send_preface(self, window: int = 2**31 - 1, *, opens_connection: bool = True) -> None:
+        """Open the HTTP/2 connection, with this receive window for each stream, and a large one for all."""
         self.write(PREFACE + wire.settings((4, window)) + wire.frame(wire.SETTINGS, wire.ACK))
-        self.write(wire.window_update(0, 2**31 - 1 - 65_535))
+        if opens_connection:
+            self.write(wire.window_update(0, 2**31 - 1 - 65_535))
 
     def open_stream(self, path: str, *fields: tuple[str, str], end: bool = False) -> int:
         """Send the headers of a call; return its stream id."""

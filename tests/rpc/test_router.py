@@ -54,6 +54,7 @@ def test_every_rpc_of_etcd_is_served(router: Router) -> None:
         "v3lockpb.Lock": 2,
         "v3electionpb.Election": 5,
         "grpc.health.v1.Health": 3,
+        "etcdpy.Overload": 1,
         "etcdpy.Usage": 1,
     }
 
@@ -113,7 +114,7 @@ def test_hasleader_has_an_effect_only_if_it_is_true(member: FakeMember, router: 
     assert error_text(start(router, path, data, hasleader="1")) is None
 
 
-def test_learner_serves_only_status_snapshot_usage_and_serializable_ranges(
+def test_learner_serves_only_status_snapshot_reports_and_serializable_ranges(
     member: FakeMember, router: Router
 ) -> None:
     member.is_learner = True
@@ -124,7 +125,7 @@ def test_learner_serves_only_status_snapshot_usage_and_serializable_ranges(
         assert method is not None
         if error_text(start(router, path)) != LEARNER:
             served.add(path.rpartition("/")[2])
-    assert served == {"Status", "Snapshot", "Scan"}
+    assert served == {"Status", "Snapshot", "Scan", "SlowedClients"}
     path = "/etcdserverpb.KV/Range"
     local = RangeRequest(key=b"a", serializable=True).SerializeToString()
     assert error_text(start(router, path, local)) is None

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.http2 import Engine
+    from etcdpy.proto.overload_pb2 import SlowedClient
     from etcdpy.rpc.grpc.call import Call
 
 # A response up to this size never waits: the state of its stream is about as large.
@@ -268,6 +269,7 @@ class Backpressure:
         waiting: the clients with waiting calls, in the order of their turns.
         waiting_clients: their number, added up over all needs.
         waits: how many times a call had to wait.
+        slowed: the clients that the operator is told about; `rpc.port.overload_report` sets them.
     """
 
     def __init__(self, scheduler: Scheduler, can_commit: Callable[[], bool]) -> None:
@@ -284,6 +286,7 @@ class Backpressure:
         self.waiting: dict[Need, dict[Client, None]] = {need: {} for need in Need}
         self.waiting_clients = 0
         self.waits = dict.fromkeys(Need, 0)
+        self.slowed: list[SlowedClient] = []
         self._lines = list(self.waiting.items())
         self._work = Work("waiting_calls", lambda: sum(map(self.waiting_calls, Need)))
         # The large requests that are being received: their sizes, and when a tick first saw each of them.

@@ -5,12 +5,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass
 from enum import Enum
 from math import inf
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.metrics import Family, labels
+from etcdpy.proto.overload_pb2 import SlowedClient
 from etcdpy.rpc.grpc.backpressure import Need
 
 if TYPE_CHECKING:
@@ -37,28 +37,8 @@ class Reason(Enum):
     IDLE_CONNECTION = "closed an idle connection to make room for a new one"
 
 
-@dataclass(frozen=True, slots=True)
-class SlowedClient:
-    """A client whose calls have been waiting for their turn for more than a second.
-
-    Attributes:
-        calls: the number of its waiting calls by method, the most frequent first.
-        held_bytes: the size of its responses in memory.
-    """
-
-    user: str
-    address: str
-    calls: dict[str, int]
-    held_bytes: int
-
-
 class OverloadReport:
-    """The report of one server.
-
-    Attributes:
-        slowed: the clients to be named, as of the last tick.
-        slowed_count: the number of all slowed clients.
-    """
+    """The report of one server. A client is *slowed* if it has waiting calls at two ticks in a row."""
 
     def __init__(self, shared: Backpressure, log: Logger, clock: Callable[[], float]) -> None:
         self._shared = shared
@@ -67,8 +47,7 @@ class OverloadReport:
         self._ended = dict.fromkeys(Reason, 0)
         self._logged_at: dict[Reason | None, float] = {}
         self._were_waiting: set[Client] = set()
-        self.slowed: list[SlowedClient] = []
-        self.slowed_count = 0
+        self._slowed_count = 0
 
     def ended(self, reason: Reason, address: str, user: str = "", detail: str = "", count: int = 1) -> None:
         """Record that the server has ended calls or a connection of a client."""
@@ -82,7 +61,7 @@ class OverloadReport:
         """Find the slowed clients. Called about once a second.
 
         Args:
-            queued: the clients with a backlog in the scheduler, with their calls.
+            queued: the clients whose calls wait elsewhere than for room, with these calls.
         """
         waiting = {client: list(calls) for client, calls in queued.items()}
         for need, clients in self._shared.waiting.items():
@@ -90,12 +69,14 @@ class OverloadReport:
                 waiting.setdefault(client, []).extend(waiter.call for waiter in client.waiting[need])
         slowed = sorted(waiting.keys() & self._were_waiting, key=lambda client: -len(waiting[client]))
         self._were_waiting = set(waiting)
-        self.slowed_count = len(slowed)
-        self.slowed = [_describe(client, waiting[client]) for client in slowed[:NAMED_CLIENTS_MAX]]
-        if self.slowed and self._is_due(None):
-            for one in self.slowed:
-                fields = {"remote-addr": one.address, "user": one.user, "waiting-calls": one.calls}
-                sizes = {"response-bytes": one.held_bytes, "slowed-clients": self.slowed_count}
+        self._slowed_count = len(slowed)
+        named = self._shared.slowed = [
+            _describe(client, waiting[client]) for client in slowed[:NAMED_CLIENTS_MAX]
+        ]
+        if named and self._is_due(None):
+            for one in named:
+                fields = {"remote-addr": one.address, "user": one.user, "waiting-calls": dict(one.calls)}
+                sizes = {"response-bytes": one.response_bytes, "slowed-clients": self._slowed_count}
                 self._log.warn("slowing down a client", **fields, **sizes)
 
     def _is_due(self, topic: Reason | None) -> bool:
@@ -109,7 +90,7 @@ class OverloadReport:
         """Yield the metrics."""
         shared = self._shared
         text = "Clients whose calls have been waiting for their turn for more than a second."
-        yield Family.single("etcdpy_clients_slowed", "gauge", text, self.slowed_count)
+        yield Family.single("etcdpy_clients_slowed", "gauge", text, self._slowed_count)
         text = "Calls that wait for their turn or for memory, by what they need."
         waiting = Family("etcdpy_client_waiting_calls", "gauge", text)
         waits = Family("etcdpy_client_waits_total", "counter", "Times that a call had to wait, by its need.")
@@ -124,5 +105,6 @@ class OverloadReport:
 
 
 def _describe(client: Client, calls: list[Call]) -> SlowedClient:
+    user = client.user.encode("utf-8", "replace").decode()  # a name may have lone surrogates
     methods = Counter(call.path.rpartition("/")[2] for call in calls)
-    return SlowedClient(client.user, client.address, dict(methods.most_common()), client.held_bytes)
+    return SlowedClient(user=user, address=client.address, calls=methods, response_bytes=client.held_bytes)

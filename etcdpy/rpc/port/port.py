@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from etcdpy.http1.server import HttpServer
     from etcdpy.http2 import Limits
     from etcdpy.rpc.grpc.backpressure import Client
+    from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.request_headers import Routes
     from etcdpy.rpc.grpc.router import Router
     from etcdpy.rpc.port.timer_wheel import TimerWheel
@@ -34,8 +35,9 @@ if TYPE_CHECKING:
 IDLE_CLOSED_MAX: Final = 50
 # Closing a connection with less unread data would gain little: each one may have a small response.
 CLOSED_BYTES_MIN: Final = 256 * 1024
-# A client with this many steps in the scheduler counts as slowed down.
-SLOWED_STEPS_MIN: Final = 32
+# A client with this many steps in the scheduler, or logins, counts as slowed down.
+QUEUED_CALLS_MIN: Final = 32
+_LOGIN: Final = "/etcdserverpb.Auth/Authenticate"
 
 
 class PortConnection(Protocol):
@@ -127,7 +129,7 @@ class Port:
         """Memory of all responses that clients have not read."""
         return self.backpressure.memory.used
 
-    def add(self, connection: PortConnection, transport: asyncio.BaseTransport | None = None) -> bool:
+    def add(self, connection: PortConnection, transport: asyncio.BaseTransport) -> bool:
         """Register a new connection; return False if it must be closed. In a full port it replaces an idle
         one, so that idle clients block neither health probes nor active clients.
         """
@@ -135,9 +137,7 @@ class Port:
         if self._is_closing or (is_full and not self._close_idle()):
             self.refused += 1
             if not self._is_closing:
-                self.report.ended(
-                    Reason.TOO_MANY_CONNECTIONS, "" if transport is None else peer_name(transport)
-                )
+                self.report.ended(Reason.TOO_MANY_CONNECTIONS, peer_name(transport))
             return False
         self.connections.add(connection)
         return True
@@ -205,14 +205,15 @@ class Port:
 
     def report_slowed_clients(self) -> None:
         """Let the report find the clients that are slowed down. Called about once a second."""
-        connections = [one.grpc for one in self.connections if isinstance(one, Connection)]
-        self.report.tick(
-            {
-                grpc.client: list(grpc.calls.values())
-                for grpc in connections
-                if grpc is not None and grpc.client.waiting_steps >= SLOWED_STEPS_MIN
-            }
-        )
+        queued: dict[Client, list[Call]] = {}
+        for connection in self.connections:
+            grpc = connection.grpc if isinstance(connection, Connection) else None
+            if grpc is not None and len(grpc.calls) >= QUEUED_CALLS_MIN:
+                has_steps = grpc.client.waiting_steps >= QUEUED_CALLS_MIN
+                calls: list[Call] = [one for one in grpc.calls.values() if has_steps or one.path == _LOGIN]
+                if len(calls) >= QUEUED_CALLS_MIN:
+                    queued[grpc.client] = calls
+        self.report.tick(queued)
 
     def _close_unread_http(self, now: float) -> None:
         """While memory is short, close the HTTP/1.1 connections whose clients read nothing."""

@@ -33,7 +33,7 @@ class UndecidedConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register with the port, which bounds the number of connections."""
         self._transport = transport
-        if not self._port.add(self):
+        if not self._port.add(self, transport):
             self._transport.abort()
 
     def data_received(self, data: bytes) -> None:

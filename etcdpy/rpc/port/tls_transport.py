@@ -130,7 +130,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register with the port, which limits the number of connections."""
         self._raw = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
-        if not self._listener.port.add(self):
+        if not self._listener.port.add(self, transport):
             self.abort()
 
     def data_received(self, data: bytes) -> None:

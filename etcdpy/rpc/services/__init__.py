@@ -17,6 +17,7 @@ from etcdpy.rpc.services.kv import KV
 from etcdpy.rpc.services.lease import Lease
 from etcdpy.rpc.services.lock import Lock
 from etcdpy.rpc.services.maintenance import Maintenance
+from etcdpy.rpc.services.overload import Overload
 from etcdpy.rpc.services.usage import Usage
 from etcdpy.rpc.services.watch import Watch
 
@@ -40,7 +41,7 @@ def make_router(
         methods = [tracing.trace_method(method) for method in methods]
     client = InternalClient(methods, member.work)
     methods += [*health.methods(), *Lock(client).methods(), *Election(client).methods()]
-    methods += Usage(member).methods()
+    methods += Usage(member).methods() + Overload(member).methods()
     return Router(member, methods) if tracing is None else tracing.make_router(member, methods)
 
 

@@ -1,0 +1,30 @@
+"""The Overload service (etcdpy.Overload), which etcd does not have: the clients that are slowed down."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.proto.overload_pb2 import SlowedClientsResponse
+from etcdpy.rpc.grpc.permissions import check_admin
+from etcdpy.rpc.grpc.router import Kind, Method, OnLearner
+
+if TYPE_CHECKING:
+    from etcdpy.rpc.grpc.call import Call
+    from etcdpy.rpc.grpc.member_view import MemberView
+
+
+class Overload:
+    """Names users and addresses, which is why the metrics cannot do it: everybody may read those."""
+
+    def __init__(self, member: MemberView) -> None:
+        self._member = member
+
+    def methods(self) -> list[Method]:
+        """Return the methods of this service for the router."""
+        return [Method("/etcdpy.Overload/SlowedClients", Kind.UNARY, self.slowed_clients, OnLearner.ALWAYS)]
+
+    def slowed_clients(self, call: Call, data: bytes) -> None:
+        """Respond with the clients that the port has found at its last tick."""
+        if self._member.state.auth.is_enabled:
+            check_admin(self._member, call)
+        call.reply(SlowedClientsResponse(clients=call.client.shared.slowed).SerializeToString())
