@@ -6,7 +6,8 @@ A watcher is in one of five states:
 - *waiting*: synced, but its start revision has not been reached;
 - *unsynced*: it still needs older events, which `catch_up` reads from the store for many watchers at once;
 - *victim*: its sink refused a response. Nothing is stored for it but the revision at which it stopped, so a
-  slow client costs no memory here. `resume` makes it unsynced;
+  slow client costs no memory here. `resume` makes it unsynced. If the server lacked the memory, and the
+  client is not to blame, compactions wait for it (`hold_back`);
 - *closed*: cancelled, or its history was compacted.
 
 A watcher that falls behind reads the missed revisions from the store before it is synced again, so no event
@@ -127,6 +128,7 @@ class WatchHub:
         self._turn = 0
         self._holders: dict[ReadHold, int] = {}  # the number of watchers of each hold
         self._victims: dict[WatchSink, dict[Watcher, None]] = {}
+        self._held_back: set[WatchSink] = set()
         # When each watcher is due for a progress response. The interval is the same for all, so they are in
         # the order in which they are due.
         self._progress_due_at: dict[Watcher, float] = {}
@@ -175,6 +177,7 @@ class WatchHub:
         """Count a stream as closed. Its watchers have to be cancelled one by one."""
         self._new_streams.pop(sink, None)
         self._intervals.pop(sink, None)
+        self._held_back.discard(sink)
 
     def watch(
         self,
@@ -507,8 +510,13 @@ class WatchHub:
             watcher.next_revision = last + 1
             self._set_unsynced(watcher)
 
+    def hold_back(self, sink: WatchSink) -> None:
+        """Keep the history of the watchers that a sink refuses until `resume`, while compactions can wait."""
+        self._held_back.add(sink)
+
     def resume(self, sink: WatchSink) -> None:
         """Let the victims of a sink catch up, because it accepts responses again."""
+        self._held_back.discard(sink)
         for watcher in self._victims.pop(sink, ()):
             self._set_unsynced(watcher)
 
@@ -645,6 +653,17 @@ class WatchHub:
     def _set_victim(self, watcher: Watcher) -> None:
         watcher.state = WatchState.VICTIM
         self._victims.setdefault(watcher.sink, {})[watcher] = None
+        revision = watcher.next_revision - 1
+        if (
+            watcher.sink in self._held_back
+            and watcher.hold is None
+            and revision >= self._store.compact_revision
+        ):
+            hold = next(reversed(self._holders), None)  # the watchers of one event share it
+            if hold is None or hold.is_broken or hold.revision != revision:
+                hold = self._store.hold(revision)
+            watcher.hold = hold
+            self._holders[hold] = self._holders.get(hold, 0) + 1
 
 
 def _do_nothing() -> None:

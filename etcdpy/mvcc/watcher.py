@@ -84,7 +84,8 @@ class Watcher:
         group_key: equal for watchers that receive the same events in the same form.
         next_revision: the first revision not yet delivered. While the watcher is synced, it is the first one
             that was published after it became so.
-        hold: keeps its history while it is behind only because the hub has put off a revision.
+        hold: keeps its history while it is behind only because the hub has put off a revision, or memory is
+            short.
         is_quiet: whether there was no response since the last progress tick.
     """
 

@@ -269,7 +269,7 @@ async def test_one_large_event_for_many_watchers_counts_once(tmp_path):
 
 
 @run_async
-async def test_watchers_without_memory_fall_behind_and_miss_nothing(tmp_path):
+async def test_watchers_without_memory_fall_behind_and_compactions_wait_for_them(tmp_path):
     async with small_port(tmp_path) as scene:
         peers = [await open_peer(scene.url, window=100) for _ in range(24)]
         streams = [await watch(peer, b"w%d" % number) for number, peer in enumerate(peers)]
@@ -278,10 +278,14 @@ async def test_watchers_without_memory_fall_behind_and_miss_nothing(tmp_path):
             for number in range(len(peers)):
                 scene.member.write(b"w%d" % number, value)
         assert scene.shared.waiting_calls(Need.MESSAGE)
+        store = scene.member.state.store
+        store.compact(store.revision)
+        assert store.compactor.is_held
         for peer, stream_id in zip(peers, streams, strict=True):
             open_window(peer, stream_id)
         readers = [read_events(peer, one, 3) for peer, one in zip(peers, streams, strict=True)]
         assert await asyncio.gather(*readers) == [values] * len(peers)
+        assert not store.compactor.is_held
         assert scene.peak < LIMIT * 3 // 4
 
 

@@ -251,6 +251,7 @@ class WatchStream:
             size = call.memory_of(size, events.largest_part)
         if call.client.admits(Need.MESSAGE, size):
             return True
+        self._hub.hold_back(self)
         if not self._awaits_memory:
             self._awaits_memory = True
             call.client.wait(call, Need.MESSAGE, size, self._resume_with_memory)
