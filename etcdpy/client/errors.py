@@ -191,6 +191,7 @@ _BY_CODE: Final[Mapping[grpc.StatusCode, type[EtcdError]]] = {
 _BY_TEXT: Final[Mapping[str, type[EtcdError]]] = {
     TEXT_COMPACTED: CompactedError,
     TEXT_NO_LEADER: NoLeader,
+    TEXT_PERMISSION_DENIED: PermissionDenied,  # etcd's gRPC proxy sends all errors with code UNKNOWN
     # A Go server that notices the deadline before we do uses these texts, sometimes with code UNKNOWN.
     "context deadline exceeded": DeadlineExceeded,
     "context canceled": Cancelled,

@@ -150,6 +150,8 @@ def is_token_refusal_text(text: str) -> bool:
 
 def is_stream_interrupted(error: EtcdError) -> bool:
     """Return whether it is useful to reopen a stream that ended with this error."""
+    if isinstance(error, NoLeader):
+        return True
     if error.code is Code.UNKNOWN:
         return error.text.startswith(_INTERRUPTIONS) or not error.text.startswith(_REFUSALS)
     return error.code in _OUTCOME_UNKNOWN

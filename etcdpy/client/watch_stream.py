@@ -322,6 +322,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
 def error_from_reason(text: str) -> EtcdError:
     """Return the error for the reason of a cancellation."""
     status = _STATUS.fullmatch(text)
+    if text == TEXT_PERMISSION_DENIED:  # from etcd's gRPC proxy
+        return error_from_status(grpc.StatusCode.PERMISSION_DENIED, text)
     if status is None:
         return WatchEnded(text or "the server has ended the watch")
     return error_from_status(_CODES.get(status[1].lower(), grpc.StatusCode.UNKNOWN), status[2])

@@ -10,7 +10,7 @@ import pytest
 
 from etcdpy.client import AsyncClient, Client, lease_stream, prefix, retry
 from tests.client.blocking_adapter import BlockingAdapter
-from tests.client.intermediaries import VIA, ServersVia, instrument_grpc
+from tests.client.intermediaries import PROXIES, VIA, ServersVia, instrument_grpc
 from tests.client.lease_clock import LeaseClock
 from tests.client.loop_thread import connector
 
@@ -23,6 +23,11 @@ if TYPE_CHECKING:
 
 if VIA == "opentelemetry":
     instrument_grpc()
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if VIA in PROXIES:
+        item.add_marker("external")
 
 
 @pytest.fixture(scope="session")

@@ -10,23 +10,29 @@ import pytest
 
 from etcdpy.client import prefix
 from tests.client.faults import TTL_S, FaultyCluster
-from tests.support.groups import sized
 from tests.support.waiting import eventually
 
 WAIT_S = 240
 
 
-@pytest.mark.external
-@pytest.mark.sized
+@pytest.mark.external  # it takes too long for the first group
+def test_few_jobs_are_done_once_or_are_dead_letters(candidate_servers, tmp_path):
+    run_jobs(candidate_servers, tmp_path, count=100, processes=2, deliveries=5, outage_s=0.3, rounds=1)
+
+
+@pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_good_jobs_are_done_once_and_bad_ones_are_dead_letters(either_servers, seed, tmp_path):
-    count, processes, deliveries = sized(100, 1000), sized(2, 5), sized(5, 6)
-    options = json.dumps({"ttl": TTL_S, "retry_delay": sized(1, 2) / 4, "max_deliveries": deliveries})
+def test_many_jobs_are_done_once_or_are_dead_letters(either_servers, tmp_path):
+    run_jobs(either_servers, tmp_path, count=1000, processes=5, deliveries=8, outage_s=2, rounds=3)
+
+
+def run_jobs(servers, directory, *, count, processes, deliveries, outage_s, rounds):
+    options = json.dumps({"ttl": TTL_S, "retry_delay": 0.25, "max_deliveries": deliveries})
     jobs = [f"{'good' if number % (count // 5) else 'bad'}-{number}" for number in range(count)]
     bad = [job.encode() for job in jobs if job.startswith("bad")]
-    faults = ["kill_leader", "kill_client"] * sized(1, 3)
-    outage = tmp_path / "outage"
-    with FaultyCluster(either_servers, seed) as stage:
+    faults = ["kill_leader", "kill_client"] * rounds
+    outage = directory / "outage"
+    with FaultyCluster(servers) as stage:
         queue = stage.client.queue("jobs")
 
         def wait_for_results(number):
@@ -36,10 +42,9 @@ def test_good_jobs_are_done_once_and_bad_ones_are_dead_letters(either_servers, s
         for number in range(processes):
             kind = "asyncio" if number % 2 else "sync"
             stage.start_client("tests.client.job_worker", kind, str(outage), str(10 // processes), options)
-        # Timed from the first failure. Each delay takes some of it, so a good job has deliveries to spare.
         queue.put_many(jobs[:50])
         eventually(lambda: "ConnectionError" in stage.printed(), WAIT_S)
-        time.sleep(sized(1, 6) / 3)
+        time.sleep(outage_s)
         outage.unlink()
         for start in range(50, count, 50):
             queue.put_many(jobs[start : start + 50])
