@@ -191,7 +191,6 @@ _BY_CODE: Final[Mapping[grpc.StatusCode, type[EtcdError]]] = {
 _BY_TEXT: Final[Mapping[str, type[EtcdError]]] = {
     TEXT_COMPACTED: CompactedError,
     TEXT_NO_LEADER: NoLeader,
-    TEXT_PERMISSION_DENIED: PermissionDenied,  # etcd's gRPC proxy sends all errors with code UNKNOWN
     # A Go server that notices the deadline before we do uses these texts, sometimes with code UNKNOWN.
     "context deadline exceeded": DeadlineExceeded,
     "context canceled": Cancelled,
@@ -200,6 +199,36 @@ _BY_TEXT: Final[Mapping[str, type[EtcdError]]] = {
     "etcdserver: requested lease not found": LeaseNotFound,
     "etcdserver: lease already exists": LeaseExists,
     "etcdserver: authentication failed, invalid user ID or password": AuthFailed,
+}
+# etcd's gRPC proxy sends errors with code UNKNOWN. These are the refusals of keys, leases and users.
+_WITHOUT_CODE: Final[Mapping[str, type[EtcdError]]] = {
+    f"etcdserver: {text}": kind
+    for kind, texts in {
+        InvalidArgument: (
+            "key is not provided",
+            "key not found",
+            "value is provided",
+            "lease is provided",
+            "too many operations in txn request",
+            "duplicate key given in txn request",
+            "request is too large",
+            "user name is empty",
+            "role name is empty",
+            "invalid auth management",
+        ),
+        FailedPrecondition: (
+            "user name already exists",
+            "user name not found",
+            "role name already exists",
+            "role name not found",
+            "role is not granted to the user",
+            "permission is not granted to the role",
+        ),
+        OutOfRange: ("too large lease TTL",),
+        PermissionDenied: ("permission denied",),
+        Unauthenticated: ("invalid auth token",),
+    }.items()
+    for text in texts
 }
 # How the texts of the gRPC library begin if a call never left this process. It uses them when there is no
 # connection for a call; errors of a call that has a connection read differently.
@@ -215,7 +244,7 @@ _NOT_SENT: Final = (
 
 def error_from_status(code: grpc.StatusCode, text: str, *, maybe_applied: bool = False) -> EtcdError:
     """Return the exception for a gRPC status."""
-    kind = _BY_TEXT.get(text) or _BY_CODE.get(code, EtcdError)
+    kind = _BY_TEXT.get(text) or _BY_CODE.get(code) or _WITHOUT_CODE.get(text, EtcdError)
     if kind is Unavailable and text.startswith(_NOT_SENT):
         kind = NotSent
     error = kind(text, code)

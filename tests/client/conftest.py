@@ -10,7 +10,7 @@ import pytest
 
 from etcdpy.client import AsyncClient, Client, lease_stream, prefix, retry
 from tests.client.blocking_adapter import BlockingAdapter
-from tests.client.intermediaries import PROXIES, VIA, ServersVia, instrument_grpc
+from tests.client.intermediaries import LIMITS, PROXIES, VIA, ServersVia, instrument_grpc
 from tests.client.lease_clock import LeaseClock
 from tests.client.loop_thread import connector
 
@@ -28,6 +28,9 @@ if VIA == "opentelemetry":
 def pytest_itemcollected(item: pytest.Item) -> None:
     if VIA in PROXIES:
         item.add_marker("external")
+    for limit, names in LIMITS.get(VIA, {}).items():
+        if item.name.partition("[")[0] in names:
+            item.add_marker(pytest.mark.skip(reason=f"{VIA} {limit}"))
 
 
 @pytest.fixture(scope="session")

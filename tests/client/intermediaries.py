@@ -16,6 +16,39 @@ from tests.support.proxies import Gateway, GrpcProxy
 
 VIA = os.environ.get("ETCDPY_TEST_VIA", "")
 PROXIES = {"grpc-proxy": GrpcProxy, "gateway": Gateway}
+# By intermediary and by what it does differently from a member, the tests that cannot pass through it.
+LIMITS = {
+    "grpc-proxy": {
+        "ignores requests for progress": [
+            "test_requested_progress_is_a_batch_without_events",
+            "test_async_watches_deliver_events_and_progress",
+            "test_waits_for_a_revision_that_changed_no_key_without_listing_again",
+        ],
+        "answers renewals of a lease only once in a third of its real TTL": [
+            "test_lease_is_renewed_until_its_block_ends",
+            "test_release_of_one_object_leaves_the_others_of_the_same_lease",
+            "test_async_lease_is_renewed_and_reports_its_loss",
+            "test_callbacks_that_raise_or_block_disturb_nothing",
+            "test_async_callback_that_raises_disturbs_nothing",
+        ],
+        "keeps streams open when the member restarts": [
+            "test_watches_and_leases_continue_after_their_token_is_lost",
+            "test_async_calls_and_streams_continue_after_their_token_is_lost",
+            "test_view_outlives_its_token_and_its_permission",
+            "test_list_does_not_mix_two_histories",
+        ],
+        "drops status codes": ["test_error_has_code_and_text"],
+        "lists itself as the only member": ["test_learner_is_added_updated_and_removed"],
+    },
+    "opentelemetry": {
+        "does not pass the cancellation of an asyncio call on": [
+            "test_call_that_is_given_up_ends_at_the_server"
+        ],
+        "raises in a finalizer if the event loop is closed": [
+            "test_client_whose_event_loop_is_closed_sends_nothing"
+        ],
+    },
+}
 
 
 class ProxiedServer:

@@ -35,10 +35,22 @@ traced = pytest.param("opentelemetry", marks=needs(find_missing_instrumentation)
 
 
 def run_tests(via, *arguments):
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-m", "not slow", *arguments]
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "-q",
+        "--tb=line",
+        "-p",
+        "no:cacheprovider",
+        "-m",
+        "not slow",
+        *arguments,
+    ]
     environment = os.environ | {"ETCDPY_TEST_VIA": via}
     done = subprocess.run(command, cwd=HERE, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-20_000:]
+    print(done.stdout.splitlines()[-1])  # noqa: T201
     assert re.search(r"\d+ passed", done.stdout)
 
 
@@ -53,7 +65,9 @@ def test_examples_of_the_manual(via):
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("via", ["grpc-proxy", "gateway", traced])
 def test_whole_suite(via):
-    run_tests(via, ".", f"--ignore={__file__}", "--ignore=test_manual_types.py")
+    """Except for the tests on real etcd, and those whose clients are other programs."""
+    others = "reference or intermediaries or manual_types or _faults or discovery_go"
+    run_tests(via, ".", "-n", "3", "--dist", "loadfile", "--timeout=60", "-k", f"not ({others})")
 
 
 def test_watches_behind_the_grpc_proxy_get_their_own_events(
