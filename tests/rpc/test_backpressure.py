@@ -21,7 +21,9 @@ from etcdpy.rpc.grpc.backpressure import (
     WRITE_OVERHEAD_BYTES,
     Need,
 )
+from etcdpy.rpc.grpc.http2_calls import NARROW_WINDOW_BYTES
 from etcdpy.rpc.port.connection import TURN_WRITE_BYTES_MAX
+from etcdpy.rpc.port.listeners import FIRST_WINDOW_BYTES
 from etcdpy.rpc.port.overload_report import Reason
 from tests.http2 import wire
 from tests.rpc.grpc_wire import pack_message
@@ -380,6 +382,26 @@ async def test_large_requests_wait_in_a_real_client(tmp_path):
 
 
 @run_async
+async def test_streams_have_a_narrow_window_while_their_connection_has_a_backlog_of_requests(tmp_path):
+    async def next_window():
+        while True:
+            frame = await peer.read_frame()
+            if frame.kind == wire.SETTINGS and len(frame.payload) == 6:
+                return int.from_bytes(frame.payload[2:], "big")
+
+    async with small_port(tmp_path, request_bytes_total_max=4 * MIB) as scene:
+        peer = await open_peer(scene.url)
+        streams = [peer.open_stream(PUT) for _ in range(150)]
+        for stream_id in streams:
+            peer.write(wire.body(stream_id, b"\0" + MIB.to_bytes(4, "big") + bytes(16_000)))
+        assert await next_window() == NARROW_WINDOW_BYTES
+        peer.write(b"".join(map(wire.reset, streams)))
+        await peer.call()
+        pass_time(scene, 0)
+        assert await next_window() == FIRST_WINDOW_BYTES
+
+
+@run_async
 async def test_request_that_holds_scarce_memory_has_to_arrive(tmp_path):
     async with small_port(tmp_path, request_bytes_total_max=4 * MIB) as scene:
         peer = await open_peer(scene.url)
@@ -398,11 +420,14 @@ GATEWAY_LIST = json.dumps({"key": b64(b"k"), "range_end": b64(b"l")})
 
 @run_async
 async def test_lists_of_the_gateway_use_the_same_memory(tmp_path):
-    async with small_port(tmp_path, response_bytes_total_max=4 * MIB) as scene:
-        peers = [await HttpPeer.connect(scene.url) for _ in range(30)]
-        responses = await asyncio.gather(*(peer.request("/v3/kv/range", GATEWAY_LIST) for peer in peers))
-        assert [len(response.fields["kvs"]) for response in responses] == [KEYS] * 30
-        assert 400 * KIB < scene.peak < 3 * MIB
+    async with small_port(tmp_path) as scene:
+        scene.member.state.store.rows_max = 10  # so that all lists begin before the first has its size
+        peers = [await HttpPeer.connect(scene.url) for _ in range(40)]
+        bodies = [json.dumps({**json.loads(GATEWAY_LIST), "limit": KEYS + number}) for number in range(40)]
+        responses = await asyncio.gather(*map(HttpPeer.request, peers, ["/v3/kv/range"] * 40, bodies))
+        assert [len(response.fields["kvs"]) for response in responses] == [KEYS] * 40
+        assert scene.shared.waits[Need.MESSAGE]
+        assert LIMIT // 4 < scene.peak < LIMIT * 5 // 8
 
 
 @run_async
