@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from queue import SimpleQueue
 from threading import Event, Thread
-from time import perf_counter
+from time import perf_counter, sleep
 from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
@@ -32,6 +32,9 @@ SORT_RUN_KEYS: Final = 1000
 # Compiled code releases the interpreter lock only in calls of LMDB. So a large batch is sorted and written in
 # parts, each of which takes some milliseconds.
 PART_KEYS: Final = 16_384
+# A call of LMDB for one key is too short for the event loop to wake up and take the lock. So the writer
+# pauses after each part of a large entry.
+HANDOVER_S: Final = 0.000_05
 # The keys of one transaction of `write_in_parts`. If each changes another page, LMDB needs 4 MiB for them.
 TRANSACTION_KEYS: Final = 1024
 
@@ -51,6 +54,8 @@ def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics")
                     keys = iter(values)
                     while part := sort_keys(islice(keys, PART_KEYS)):
                         _write_changes(txn, database, bucket, values, part, tally)
+                        if batch.shelved:
+                            sleep(HANDOVER_S)
             tally.store(txn, database.buckets)
             written = perf_counter()
     except lmdb.Error as error:
