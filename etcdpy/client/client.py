@@ -152,6 +152,7 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
             retry_delay: seconds until an item that this worker returns is delivered again. The delay doubles
                 with each delivery, up to an hour or `retry_delay`, whichever is longer.
             max_deliveries: an item that is not done after this many deliveries becomes a dead letter.
+                Deliveries to workers with neither argument do not count.
         """
         from etcdpy.client.work_queue import WorkQueue
 
@@ -268,6 +269,7 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
             retry_delay: seconds until an item that this worker returns is delivered again. The delay doubles
                 with each delivery, up to an hour or `retry_delay`, whichever is longer.
             max_deliveries: an item that is not done after this many deliveries becomes a dead letter.
+                Deliveries to workers with neither argument do not count.
         """
         from etcdpy.client.work_queue import AsyncWorkQueue
 

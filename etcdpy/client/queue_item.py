@@ -120,7 +120,7 @@ class BaseQueueItem(UniqueEntry):
                     claim, self._keys.watched, state.revision + 1, lambda _: True, wait_s=wait_s
                 ):
                     return False
-            elif await self._bury_if_exhausted(claim, delivery):
+            elif not await self._count_attempt(claim, delivery):
                 continue
             elif await self._take(claim, delivery):
                 return True
@@ -135,17 +135,24 @@ class BaseQueueItem(UniqueEntry):
     async def _read_state(self, claim: Claim) -> QueueState:
         return self._keys.state_from(await self._read(claim, self._keys.read_state()))
 
-    async def _bury_if_exhausted(self, claim: Claim, delivery: Delivery) -> bool:
-        """Make a dead letter of an item that has returned from its last delivery, as after a crash."""
-        if not self._policy.is_exhausted(delivery.count - 1):
-            return False
+    async def _count_attempt(self, claim: Claim, delivery: Delivery) -> bool:
+        """Set `delivery.attempt`. If the last one has ended in a crash, bury the item and return False."""
+        if self._policy == _NO_RETRIES:
+            return True
+        earlier = 0
+        if delivery.count > 1:
+            stored = await self._read(claim, op.get(self._keys.attempts(delivery)))
+            earlier = self._keys.attempts_from(delivery, stored.value)
+        delivery.attempt = earlier + 1
+        if not self._policy.is_exhausted(earlier):
+            return True
         item = (await self._read(claim, op.get(self._keys.items + delivery.id))).kv
         if item is None:
-            return False  # `_take` clears its slot
+            return True  # `_take` clears its slot
         letter = encode_dead_letter(item.value, delivery.count - 1, "")
         txn = op.txn(delivery.conditions, self._keys.bury(delivery, letter))
         await self._repeat(claim, lambda: self._client._send(rpcs.TXN, txn.request, repeatable=True))
-        return True
+        return False
 
     async def _find_new(self, claim: Claim, state: QueueState) -> Delivery | None:
         for search in self._keys.searches(state):
@@ -242,8 +249,9 @@ class BaseQueueItem(UniqueEntry):
         If that fails, the item returns at once, and its next worker makes the dead letter.
         """
         assert claim.lease is not None
+        assert self._delivery is not None
         policy = self._policy
-        if self._is_done or not (policy.retry_delay or policy.is_exhausted(self.deliveries)):
+        if self._is_done or not (policy.retry_delay or policy.is_exhausted(self._delivery.attempt)):
             return
         while claim.lease.is_held:
             try:
@@ -257,11 +265,11 @@ class BaseQueueItem(UniqueEntry):
     async def _record_failure(self, claim: Claim) -> None:
         """Delay or bury the item. The same transaction gives it up, so that a second copy does nothing."""
         assert self._delivery is not None
-        if self._policy.is_exhausted(self.deliveries):
+        if self._policy.is_exhausted(self._delivery.attempt):
             letter = encode_dead_letter(self.value, self.deliveries, self._error)
             writes = self._keys.bury(self._delivery, letter)
         else:
-            delay_s = self._policy.delay_s(self.deliveries)
+            delay_s = self._policy.delay_s(self._delivery.attempt)
             until_ns = time.time_ns() + int(delay_s * 1e9)
             lease = await self._client._grant(math.ceil(delay_s), 0)
             writes = [self._keys.delay(self._delivery, until_ns, lease.ID)]

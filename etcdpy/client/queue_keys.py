@@ -8,6 +8,8 @@ Below `NAME.queue/` are the waiting line of the workers (see `unique_entry`) and
     slots/N/owner   exists while a worker has that item; it is attached to the worker's lease.
     slots/N/delay   the time, in nanoseconds since 1970, before which that item is not delivered again. It is
                     attached to a lease that ends no earlier.
+    attempts/N      an id, and how often workers with a retry policy have taken that item from slot N. Other
+                    workers return a failed item at once, and would use up its deliveries within an outage.
     dead/ID         a dead letter (see `queue_retries`), in place of the item and its slot.
     added/TOKEN     the receipt of a put, which makes it safe to repeat. It expires.
 
@@ -67,6 +69,8 @@ class Delivery:
     slot: bytes
     count: int
     conditions: list[Compare]
+    attempt: int = 0
+    """Like `count`, but of the deliveries to workers with a retry policy; 0 for other workers."""
 
 
 class QueueKeys:
@@ -174,6 +178,15 @@ class QueueKeys:
         """Return the key that exists while a worker has the item."""
         return self._slots + delivery.slot + b"/owner"
 
+    def attempts(self, delivery: Delivery) -> bytes:
+        """Return the key whose value `attempts_from` takes."""
+        return self.base + b"attempts/" + delivery.slot
+
+    def attempts_from(self, delivery: Delivery, stored: bytes | None) -> int:
+        """Return the earlier attempts of an item. Other workers leave the record of a former item behind."""
+        id, _, number = (stored or b"").rpartition(b" ")
+        return int(number) if id == delivery.id and number.isdigit() else 0
+
     def take(
         self, delivery: Delivery, entry: bytes, is_first: Compare, token: bytes, lease: int
     ) -> op.KeyOperation[TxnResult]:
@@ -193,6 +206,8 @@ class QueueKeys:
             writes.append(op.put(self.cursor, delivery.id))
         else:
             writes.append(op.delete(self._delay(delivery)))
+        if delivery.attempt:
+            writes.append(op.put(self.attempts(delivery), b"%s %d" % (delivery.id, delivery.attempt)))
         reads = [op.get(owner), op.get(item), op.get(entry)]
         # An operator may have deleted an item that has returned.
         clear_slot = op.txn([*conditions, compare.missing(item)], op.delete(slot))
@@ -204,6 +219,7 @@ class QueueKeys:
             op.delete(self.items + delivery.id),
             op.delete(self._slot(delivery)),
             op.put(self.owner(delivery), None, lease=None),
+            *([op.delete(self.attempts(delivery))] if delivery.attempt else []),
         ]
 
     # Items that fail.
@@ -218,6 +234,7 @@ class QueueKeys:
             op.put(self.dead + delivery.id, letter),
             op.delete(self.items + delivery.id),
             op.delete(self._slot(delivery)),
+            op.delete(self.attempts(delivery)),
         ]
 
     def revive(self, letter: KeyValue, value: bytes) -> op.KeyOperation[TxnResult]:

@@ -172,6 +172,21 @@ def test_worker_of_an_earlier_release_delivers_a_delayed_item_when_its_lease_end
     assert drain(client.queue("q")) == [b"a"]
 
 
+def test_deliveries_to_workers_without_retries_do_not_count(client, wall):
+    plain, queue = client.queue("q"), client.queue("q", retry_delay=100, max_deliveries=2)
+    queue.put_many(["a", "b"])
+    fail(queue)
+    wall.now_s += 100
+    plain.get(0).done()  # the record of its attempts stays in the slot that the next item gets
+    for _ in range(3):
+        fail(plain)
+    assert fail(queue).deliveries == 4
+    wall.now_s += 100
+    fail(queue)
+    assert [(one.value, one.deliveries) for one in queue.dead_letters()] == [(b"b", 5)]
+    assert client.get(prefix("q.queue/attempts/")).count == 0
+
+
 def test_cancelled_task_delays_its_item(client, either_server):
     async def main():
         async with either_server.async_client() as own:
