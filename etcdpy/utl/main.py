@@ -20,6 +20,7 @@ from etcdpy.cluster.membership import CorruptMembership
 from etcdpy.commandline.errors import EXIT_ERROR, CommandError
 from etcdpy.commandline.help import usage_text
 from etcdpy.commandline.parser import HelpRequested, UsageError, parse
+from etcdpy.escaping import printable
 from etcdpy.mvcc import CorruptStore
 from etcdpy.raft.errors import RaftError
 from etcdpy.server.startup.bootstrap import DataDirectoryError
@@ -61,6 +62,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _report_error(str(error), error.code)
     except KeyboardInterrupt:
         return 128 + signal.SIGINT  # as a shell reports it
+    except MemoryError:
+        return _report_error("there is not enough memory", EXIT_ERROR)
     except OSError as error:
         return _report_error(os_error_text(error), EXIT_ERROR)
     except FILE_ERRORS as error:
@@ -69,7 +72,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _report_error(text: str, code: int) -> int:
-    sys.stderr.write(f"Error: {text}\n")
+    sys.stderr.write(printable(f"Error: {text}\n", keep="\n\t"))
     return code
 
 

@@ -17,12 +17,12 @@ import zipfile
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import IO, TYPE_CHECKING, Any, Final
+from typing import IO, TYPE_CHECKING, Any, Final, cast
 
 from etcdpy import bolt
 from etcdpy.commandline.errors import CommandError
 from etcdpy.commandline.progress import Progress
-from etcdpy.utl.file_kind import HEAD_BYTES, damaged, foreign, has_lmdb_magic, truncated
+from etcdpy.utl.file_kind import HEAD_BYTES, damaged, explain_unreadable, foreign, has_lmdb_magic, truncated
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -38,6 +38,10 @@ ZSTD_WINDOW_LOG_MAX: Final = 31  # as `zstd --long=31` writes it
 ZIP_MAGICS: Final = (b"PK\x03\x04", b"PK\x05\x06")
 TAR_MAGIC, TAR_MAGIC_OFFSET = b"ustar", 257
 TAR_BLOCK_BYTES: Final = 512
+TAR_HEADER_BYTES_MAX: Final = 16 << 20  # of long names and pax attributes, which are read at once
+PAGE_STARTS: Final = (0, *(1 << bits for bits in range(9, 17)))
+# Unpacking leaves this much free for the other users of the volume, or this share of a small one.
+KEPT_BYTES, KEPT_SHARE = 256 << 20, 0.05
 # What the programs print if their input ends early.
 EARLY_END_TEXTS: Final = ("premature end", "unexpected end", "ends unexpectedly", "unfinished stream")
 
@@ -128,17 +132,28 @@ class _Unpacker:
             while block := memoryview(stream.read(BLOCK_BYTES)):
                 if source is None:
                     progress.advance(len(block))
+                if len(block) == BLOCK_BYTES and not target.tell():
+                    self._check_start(bytes(block))
                 with self._writing():
+                    _check_room(target, len(block))
                     while block:
                         block = block[target.write(block) :]
         target.seek(0)
         return target
 
+    def _check_start(self, block: bytes) -> None:
+        """Refuse content that is no database before it is stored: a small file can unpack to any size."""
+        head = block[:HEAD_BYTES]
+        # If the first page of a bbolt file is damaged, its second page replaces it.
+        is_bbolt = any(bolt.is_database(block[start : start + HEAD_BYTES]) for start in PAGE_STARTS)
+        if not (is_bbolt or has_lmdb_magic(head) or is_packed(head)):
+            raise explain_unreadable(f"the content of {self.name}", head, ValueError())
+
     def _read_tar(self, file: IO[bytes]) -> IO[bytes]:
         size = os.fstat(file.fileno()).st_size
         with self._explained("tar"):
             try:
-                with tarfile.open(fileobj=file, mode="r:") as archive:
+                with tarfile.open(fileobj=cast("IO[bytes]", _TarFile(file)), mode="r:") as archive:
                     files = [one for one in archive.getmembers() if one.isfile()]
                     if archive.offset + TAR_BLOCK_BYTES > size:  # the block that marks the end is missing
                         raise EOFError
@@ -190,8 +205,10 @@ class _Unpacker:
             yield
         except EOFError as error:
             raise truncated(self.name, f"its {kind} data ends early") from error
-        except (CommandError, MemoryError):
+        except CommandError:
             raise
+        except MemoryError:
+            raise CommandError(f"cannot unpack {self.name}: its {kind} data needs too much memory") from None
         except Exception as error:  # each decoder has its own, and some modules are optional
             if isinstance(error, OSError) and error.errno not in (None, errno.EINVAL):
                 raise
@@ -205,6 +222,27 @@ class _Unpacker:
             place = self._directory or "the temporary directory (TMPDIR)"
             reason = (error.strerror or "").lower()
             raise CommandError(f"cannot unpack {self.name} into {place}: {reason}") from error
+
+
+class _TarFile:
+    """The input of `tarfile`, which would read a header of any declared size into memory."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+        self.seek, self.tell, self.seekable = file.seek, file.tell, file.seekable
+
+    def read(self, size: int) -> bytes:
+        if not 0 <= size <= TAR_HEADER_BYTES_MAX:
+            raise ValueError(f"a header declares {size} bytes")
+        return self._file.read(size)
+
+
+def _check_room(file: IO[bytes], size: int) -> None:
+    """Raise OSError if a write would leave too little space on the volume of a file."""
+    volume = os.fstatvfs(file.fileno())
+    kept = min(KEPT_BYTES, KEPT_SHARE * volume.f_blocks * volume.f_frsize)
+    if volume.f_blocks and volume.f_bavail * volume.f_frsize - size < kept:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
 def _compression_of(head: bytes) -> Compression | None:

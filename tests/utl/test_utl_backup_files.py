@@ -208,6 +208,30 @@ def test_damaged_compression_is_called_so(sample, utl, packer):
     assert faults(refusal(utl, bytes(data), *RESTORE, SKIP)) == ["is damaged"]
 
 
+@pytest.mark.parametrize("packer", ["gzip", "xz", "zip"])
+def test_compressed_junk_is_refused_before_it_is_stored(utl, monkeypatch, packer):
+    monkeypatch.setattr(unpacking, "_check_room", lambda *_: pytest.fail("it is written"))
+    assert faults(refusal(utl, PACKERS[packer](bytes(3 << 20)), *RESTORE)) == ["is a foreign file"]
+
+
+def test_unpacking_leaves_room_on_the_volume(sample, utl, monkeypatch):
+    monkeypatch.setattr(unpacking, "KEPT_BYTES", 1 << 60)
+    monkeypatch.setattr(unpacking, "KEPT_SHARE", 1.0)
+    assert "no space left" in refusal(utl, gzip.compress(sample["snapshot"]), *RESTORE)
+
+
+def test_huge_declared_sizes_are_refused(utl, monkeypatch):
+    pax = tarfile.TarInfo("pax")
+    pax.type, pax.size = tarfile.XHDTYPE, 4 << 30
+    assert "a header declares 4294967296 bytes" in refusal(utl, pax.tobuf() + bytes(2048), *RESTORE)
+
+    def lack_memory(*_):
+        raise MemoryError  # as for a dictionary of 4 GB under a limit
+
+    monkeypatch.setattr(lzma.LZMAFile, "read", lack_memory)
+    assert "its xz data needs too much memory" in refusal(utl, lzma.compress(b"", preset=0), *RESTORE)
+
+
 def test_archive_with_two_snapshots_is_refused(sample, utl):
     text = refusal(utl, tar({"monday": sample["snapshot"], "tuesday": sample["snapshot"]}), *RESTORE)
     assert "'monday', 'tuesday'" in text
