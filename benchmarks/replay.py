@@ -64,7 +64,7 @@ def log_entries(keys: int, count: int) -> Iterator[tuple[Entry, int]]:
         yield Entry(2, index, EntryType.NORMAL, encode_request(kind, data, index)), revision
 
 
-def write_archive(directory: Path, keys: int, count: int) -> Archive:
+def write_archive(directory: Path, keys: int, count: int, segment_entries: int = SEGMENT_ENTRIES) -> Archive:
     """Write a base and a log into the folder `archive`."""
     archive, snapshot = Archive(open_store((directory / "archive").as_uri())), directory / "snapshot"
     archive.create_timeline(TIMELINE)
@@ -74,7 +74,7 @@ def write_archive(directory: Path, keys: int, count: int) -> Archive:
         archive.write_base(TIMELINE, state, iter(partial(file.read, 1 << 20), b""))
     snapshot.unlink()
     header, log = None, log_entries(keys, count)
-    while part := list(islice(log, SEGMENT_ENTRIES)):
+    while part := list(islice(log, segment_entries)):
         last, revision = part[-1]
         header = archive.write_segment(
             TIMELINE.id,

@@ -19,6 +19,7 @@ from etcdpy.http1.listening import is_wildcard
 from etcdpy.logs.logger import Logger, check_log_settings
 from etcdpy.logs.outputs import BadLogSetting, Rotation, is_file
 from etcdpy.redaction import hide_in_message
+from etcdpy.server import backup_settings
 from etcdpy.server.startup import bootstrap
 from etcdpy.tls.certificates import BadCertificate
 from etcdpy.tls.chains import Usage, find_path
@@ -127,6 +128,9 @@ def _check_directories(config: Config, found: Findings) -> None:
 
 
 def _check_backup(config: Config, found: Findings) -> None:
+    found.warnings += (
+        backup_settings.WARNINGS[flag] for flag in backup_settings.lost_protections(config, None)
+    )
     if not config.backup_url:
         return
     from etcdpy.backup.archiver import service

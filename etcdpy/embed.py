@@ -45,7 +45,7 @@ from etcdpy.peer.initial_cluster import find_cluster
 from etcdpy.peer.local_member import LocalMemberAdapter
 from etcdpy.peer.port import PeerPort, local_address_of
 from etcdpy.rpc.port.member_port import StatusSources, member_listeners
-from etcdpy.server import force_flag
+from etcdpy.server import backup_settings, force_flag
 from etcdpy.server.background.corruption_check import DataInconsistent, check_before_start
 from etcdpy.server.background.defragmentation import defragment, is_worthwhile
 from etcdpy.server.descriptors import RESERVED_DESCRIPTORS, descriptors_max
@@ -175,6 +175,9 @@ class Server:
             **(self._console.routes() if self._console is not None else {}),
         }
         self.backup: Backup | None = None
+        self._lost_protections = list(backup_settings.lost_protections(config, self.member.state.backend))
+        for flag in self._lost_protections:
+            log.warn(backup_settings.WARNINGS[flag])
         self.lock = -1
         self.root_password = ""
         self.is_founder = not config.is_joining
@@ -206,6 +209,7 @@ class Server:
             self.log,
             sources=sources,
             routes=self._routes,
+            methods=() if self.backup is None else self.backup.methods,
             tracing=self._tracing,
         )
         self._runtime.raft_loop.on_turn_end = self._listeners.port.flush_queue.flush
@@ -306,8 +310,13 @@ class Server:
         """Return all metrics except those of the client port."""
         yield from member_families(self.member, self._runtime.storage, time.time_ns() // NS_PER_S)
         yield from self.peers.transport.metrics.families()
+        lost = set(self._lost_protections)
         if self.backup is not None:
             yield from self.backup.archiver.families()
+            if self.backup.archiver.lacks_recipient:
+                lost.add("backup-recipient")
+        if lost or self.backup is not None:
+            yield backup_settings.protection_family(lost)
         yield from process_families()
 
     async def _check_data(self) -> None:

@@ -161,15 +161,48 @@ groups:
         The changes of the last {{ $value | humanizeDuration }} of {{ $labels.job }} are not in its backup.
         The members log why they cannot write the archive.
 
+  - alert: EtcdBackupDamaged
+    expr: etcdpy_backup_damaged > 0
+    for: 2m
+    labels:
+      severity: critical
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdbackupdamaged
+      description: >-
+        {{ $labels.instance }} has found a missing or damaged file in the archive, and no base replaces it yet.
+        The newest state may not be restorable.
+
+  - alert: EtcdBackupLostFiles
+    expr: time() - (etcdpy_backup_last_damage_timestamp_seconds > 0) < 86400
+    labels:
+      severity: warning
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdbackuplostfiles
+      description: >-
+        {{ $labels.instance }} has found files or the whole archive missing or damaged within the last day.
+        Check that the right volume is mounted, and what can still be restored.
+
+  - alert: EtcdBackupProtectionLost
+    expr: etcdpy_backup_protection_lost > 0
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdbackupprotectionlost
+      description: >-
+        {{ $labels.instance }} runs without --{{ $labels.flag }}, although its data or its settings had it.
+
   - alert: EtcdBackupFails
-    expr: increase(etcdpy_backup_failures_total[2h]) > 5 or increase(etcdpy_backup_gaps_total[2h]) > 0
+    expr: >-
+      increase(etcdpy_backup_failures_total[2h]) > 5 or increase(etcdpy_backup_gaps_total[2h]) > 0
+      or time() - (etcdpy_backup_last_check_timestamp_seconds > 0) > 3 * 3600
     for: 15m
     labels:
       severity: warning
     annotations:
       runbook_url: docs/operate/alerts.md#etcdbackupfails
       description: >-
-        {{ $labels.instance }} has repeatedly failed to use the archive, or has left a gap in it.
+        {{ $labels.instance }} has repeatedly failed to use or to check the archive, or has left a gap in it.
         Its log has the reason.
 
   - alert: EtcdBackupNotPruned

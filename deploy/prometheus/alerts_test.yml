@@ -26,6 +26,9 @@ tests:
   - {series: 'etcdpy_scheduler_backlog{job="etcd", instance="a", kind="compaction"}', values: 900000-10000x60}
   # Pruning has met an outage of the store.
   - {series: 'etcdpy_backup_pruning_failures{job="etcd", instance="a"}', values: 1x60}
+  - {series: 'etcdpy_backup_damaged{job="etcd", instance="a"}', values: 0x60}
+  - {series: 'etcdpy_backup_last_damage_timestamp_seconds{job="etcd", instance="a"}', values: 0x60}
+  - {series: 'etcdpy_backup_last_check_timestamp_seconds{job="etcd", instance="a"}', values: 1x60}
   # A disarmed alarm in etcd.
   - {series: 'etcd_debugging_server_alarms{job="etcd", instance="a", server_id="1", alarm_type="NOSPACE"}', values: 0x60}
   - {series: 'etcdpy_volume_size_bytes{job="etcd", instance="a", volume="data"}', values: 1000x60}
@@ -68,6 +71,9 @@ tests:
   - {series: 'etcdpy_backup_unarchived_age_seconds{job="etcd", instance="a"}', values: 0+60x60}
   - {series: 'etcdpy_backup_failures_total{job="etcd", instance="a"}', values: 0+12x60}
   - {series: 'etcdpy_backup_pruning_failures{job="etcd", instance="a"}', values: 3x60}
+  - {series: 'etcdpy_backup_damaged{job="etcd", instance="a"}', values: 1x60}
+  - {series: 'etcdpy_backup_last_damage_timestamp_seconds{job="etcd", instance="a"}', values: 1x60}
+  - {series: 'etcdpy_backup_protection_lost{job="etcd", instance="a", flag="backup-url"}', values: 1x60}
   - {series: 'process_open_fds{job="etcd", instance="a"}', values: 900x60}
   - {series: 'process_max_fds{job="etcd", instance="a"}', values: 1000x60}
   - {series: 'certmanager_certificate_expiration_timestamp_seconds{name="etcd-member"}', values: 86400x70}
@@ -77,9 +83,12 @@ tests:
     exp_samples:
     - {labels: '{alertname="EtcdAlarm"}', value: 1}
     - {labels: '{alertname="EtcdBacklogPersists"}', value: 1}
+    - {labels: '{alertname="EtcdBackupDamaged"}', value: 1}
     - {labels: '{alertname="EtcdBackupFails"}', value: 1}
     - {labels: '{alertname="EtcdBackupLags"}', value: 1}
+    - {labels: '{alertname="EtcdBackupLostFiles"}', value: 1}
     - {labels: '{alertname="EtcdBackupNotPruned"}', value: 1}
+    - {labels: '{alertname="EtcdBackupProtectionLost"}', value: 1}
     - {labels: '{alertname="EtcdCertificateExpires"}', value: 1}
     - {labels: '{alertname="EtcdEventLoopDelayed"}', value: 1}
     - {labels: '{alertname="EtcdFewFileDescriptors"}', value: 1}

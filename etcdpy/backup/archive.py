@@ -14,7 +14,16 @@ from etcdpy.backup import names
 from etcdpy.backup.documents import decode_document, encode_document
 from etcdpy.backup.encryption import Identities, Recipients
 from etcdpy.backup.errors import DamagedError, MissingError, StoreError
-from etcdpy.backup.format import Anchor, BaseManifest, BaseState, Mark, SegmentHeader, StoredFile, Timeline
+from etcdpy.backup.format import (
+    Anchor,
+    BaseManifest,
+    BaseState,
+    Mark,
+    Period,
+    SegmentHeader,
+    StoredFile,
+    Timeline,
+)
 from etcdpy.backup.packing import Packer, pack, unpack
 from etcdpy.raft.messages import Entry, EntryType
 
@@ -27,6 +36,13 @@ if TYPE_CHECKING:
 READ_BYTES: Final = 4 << 20
 HEADER_BYTES: Final = 32 << 10  # the first read; it holds 700 marks
 DOCUMENT_BYTES_MAX: Final = 16 << 20
+# A segment is read into memory. Members end one after 4 MiB, or after 32 MiB and one request.
+SEGMENT_BYTES_MAX: Final = 1 << 30
+# The clocks of two members may differ by this much before the times count as uncertain.
+CLOCK_SKEW_NS_MAX: Final = 1_000_000_000
+PERIODS_MAX: Final = 16
+OFFSET_MAX: Final = 1 << 43  # every file system can seek this far
+TOO_LONG: Final = "is damaged: it is longer than it was written"
 # Encoding holds the interpreter's lock, which the event loop needs too. So it takes a few entries at a time.
 PIECE_ENTRIES: Final = 512
 _ENTRY: Final = struct.Struct("<QBI")  # term, type and length of the data, which follows
@@ -69,6 +85,12 @@ class Archive:
         """Yield the first indexes of the segments that begin behind `after`, in any order."""
         return self._indexes(names.log_folder(timeline_id), names.SEGMENT, f"{after:020}" if after else "")
 
+    def segment_sizes(self, timeline_id: str) -> Iterator[tuple[int, int]]:
+        """Yield the first index and the size of each segment, in any order."""
+        for name, size in self.store.sizes(names.log_folder(timeline_id)):
+            if names.SEGMENT.fullmatch(name) and int(name) < 1 << 64:
+                yield int(name), size
+
     def write_segment(
         self,
         timeline_id: str,
@@ -80,6 +102,8 @@ class Archive:
         release: str,
         lease_ttl_min_s: int,
         anchor: Anchor | None = None,
+        uncertain_times: Iterable[Period] = (),
+        accounts_index: int | None = None,
     ) -> SegmentHeader:
         """Archive consecutive entries. Return the header that the store now has under their first index.
 
@@ -89,6 +113,7 @@ class Archive:
             marks: the last is that of the last entry. Their times are raised so that they never decrease.
             previous: the segment that ends before the entries; None at the beginning and behind a gap.
             anchor: used if no entry has data; by default that of `previous`.
+            uncertain_times: added to those of `previous`, and to the period over which marks are raised.
         """
         first, last = entries[0], entries[-1]
         assert last.index - first.index + 1 == len(entries), (first.index, last.index, len(entries))
@@ -100,6 +125,13 @@ class Archive:
         assert previous is None or previous.last_index + 1 == first.index, (previous, first.index)
         with_data = next((entry for entry in reversed(entries) if entry.data), None)
         body, entries_bytes = _pack_entries(entries, self.recipients)
+        raised = tuple(_never_decreasing(marks, previous.marks[-1].time_ns if previous else 0))
+        periods = [*uncertain_times, *(previous.uncertain_times if previous else ())]
+        for mark, stored in zip(marks, raised, strict=True):
+            ahead_ns = stored.time_ns - mark.time_ns
+            if ahead_ns > CLOCK_SKEW_NS_MAX and not any(one.has(stored.time_ns) for one in periods):
+                # A clock was ahead by about this much, and it is not known since when.
+                periods.append(Period(max(mark.time_ns - ahead_ns, 0), stored.time_ns))
         header = SegmentHeader(
             timeline=timeline_id,
             first_index=first.index,
@@ -107,7 +139,7 @@ class Archive:
             last_term=last.term,
             revision_before=revision_before,
             revision_after=marks[-1].revision,
-            marks=tuple(_never_decreasing(marks, previous.marks[-1].time_ns if previous else 0)),
+            marks=raised,
             anchor=Anchor.of(with_data) if with_data else anchor or (previous.anchor if previous else None),
             release=release,
             lease_ttl_min_s=lease_ttl_min_s,
@@ -116,6 +148,8 @@ class Archive:
             size=len(body),
             digest=hashlib.sha256(body).hexdigest(),
             previous_digest=previous.digest if previous else "",
+            uncertain_times=merge_periods(periods),
+            accounts_index=accounts_index,
         )
         if self.store.create(header.name, encode_document(header) + body):
             return header
@@ -132,25 +166,39 @@ class Archive:
             return None
 
     def read_header(self, timeline_id: str, first_index: int) -> SegmentHeader:
+        return self._read_start(names.segment_name(timeline_id, first_index), HEADER_BYTES)[0]
+
+    def check_header(self, timeline_id: str, first_index: int, size: int | None) -> SegmentHeader:
+        """Return the header of a segment, after comparing it with the size in a listing, if there is one."""
         name = names.segment_name(timeline_id, first_index)
-        data = self.store.read(name, 0, HEADER_BYTES)
-        if len(data) == HEADER_BYTES and b"\n" not in data:
-            data = self.store.read(name, 0, DOCUMENT_BYTES_MAX)
-        return _split_segment(name, data)[0]
+        header, body_start, _ = self._read_start(name, HEADER_BYTES)
+        if size != body_start + header.size:
+            self._check_end(name, body_start + header.size)
+        return header
 
     def check_segment(self, timeline_id: str, first_index: int) -> tuple[SegmentHeader, bytes]:
         """Return the header and the stored body of a segment after checking them. This needs no key."""
         name = names.segment_name(timeline_id, first_index)
-        header, body = _split_segment(name, self.store.read(name))
+        header, body_start, data = self._read_start(name, READ_BYTES)
+        pieces, size = [data[body_start:]], len(data)
+        while size % READ_BYTES == 0 and size <= body_start + header.size:
+            pieces.append(self.store.read(name, size, READ_BYTES))
+            if not pieces[-1]:
+                break
+            size += len(pieces[-1])
+        body = b"".join(pieces)
         _check_stored(name, len(body), hashlib.sha256(body).hexdigest(), header)
         return header, body
 
     def read_segment(self, timeline_id: str, first_index: int) -> tuple[SegmentHeader, list[Entry]]:
         header, body = self.check_segment(timeline_id, first_index)
+        return header, self.unpack_segment(header, body)
+
+    def unpack_segment(self, header: SegmentHeader, body: bytes) -> list[Entry]:
         pieces: list[bytes] = []
         try:
             unpack([body], self._keys(header.name, header.recipients), header.entries_bytes, pieces.append)
-            return header, _decode_entries(b"".join(pieces), header)
+            return _decode_entries(b"".join(pieces), header)
         except (ValueError, IndexError, struct.error) as error:
             raise DamagedError(header.name, f"cannot be unpacked: {error}") from error
 
@@ -192,6 +240,11 @@ class Archive:
             for _ in self._checked_pieces(manifest.name_of(file), file):
                 pass
 
+    def check_base_sizes(self, manifest: BaseManifest) -> None:
+        """Check that the files of a base exist and have their sizes, with one request for each."""
+        for file in manifest.files:
+            self._check_end(manifest.name_of(file), file.size)
+
     def read_base(self, manifest: BaseManifest, write: Callable[[bytes], object]) -> None:
         """Pass the snapshot to `write` in pieces. They may be used only after this has returned."""
         self._read_file(manifest, manifest.snapshot, write)
@@ -217,15 +270,24 @@ class Archive:
             raise DamagedError(name, f"cannot be unpacked: {problem}") from problem
 
     def _checked_pieces(self, name: str, file: StoredFile) -> Iterator[bytes]:
-        digest, size = hashlib.sha256(), 0
-        while size <= file.size:
-            piece = self.store.read(name, size, READ_BYTES)
-            digest.update(piece)
-            size += len(piece)
-            yield piece
-            if len(piece) < READ_BYTES:
-                break
-        _check_stored(name, size, digest.hexdigest(), file)
+        reading = FileReading(name, file)
+        while not reading.is_complete:
+            yield reading.next_piece(self.store)
+        reading.check()
+
+    def _read_start(self, name: str, length: int) -> tuple[SegmentHeader, int, bytes]:
+        """Return the header of a segment, the offset of its body, and at least the first `length` bytes."""
+        data = self.store.read(name, 0, length)
+        if len(data) == length and b"\n" not in data:
+            data = self.store.read(name, 0, DOCUMENT_BYTES_MAX)
+        body_start = data.find(b"\n") + 1 or len(data)
+        return _decode_header(name, data[:body_start]), body_start, data
+
+    def _check_end(self, name: str, size: int) -> None:
+        """Raise DamagedError unless a file has this size. A read is up to date also where listings lag."""
+        length = len(self.store.read(name, min(max(size - 1, 0), OFFSET_MAX), 2))
+        if length != min(size, 1):
+            raise DamagedError(name, TOO_LONG if length else f"is truncated: it has fewer than {size} bytes")
 
     def _keys(self, name: str, recipients: tuple[str, ...]) -> Identities | None:
         if not recipients:
@@ -236,6 +298,28 @@ class Archive:
     def _indexes(self, folder: str, pattern: re.Pattern[str], after: str = "") -> Iterator[int]:
         matches = filter(None, map(pattern.fullmatch, self.store.files(folder, after)))
         return (index for found in matches if (index := int(found[1])) < 1 << 64)
+
+
+class FileReading:
+    """Reads a file of a base in pieces, and compares it with its manifest. A failed read may be repeated."""
+
+    def __init__(self, name: str, file: StoredFile) -> None:
+        self._name = name
+        self._file = file
+        self._digest = hashlib.sha256()
+        self._size = 0
+        self.is_complete = False
+
+    def next_piece(self, store: Store) -> bytes:
+        piece = store.read(self._name, self._size, READ_BYTES)
+        self._digest.update(piece)
+        self._size += len(piece)
+        self.is_complete = len(piece) < READ_BYTES or self._size > self._file.size
+        return piece
+
+    def check(self) -> None:
+        """Raise DamagedError unless the complete file has its size and digest."""
+        _check_stored(self._name, self._size, self._digest.hexdigest(), self._file)
 
 
 class BaseWriter:
@@ -316,6 +400,19 @@ class _FileWriter:
         self._upload.write(data)
 
 
+def merge_periods(periods: Iterable[Period]) -> tuple[Period, ...]:
+    """Join the periods that overlap, and the oldest ones while there are too many."""
+    merged: list[Period] = []
+    for one in sorted(periods):
+        if merged and one.first_ns <= merged[-1].last_ns:
+            merged[-1] = Period(merged[-1].first_ns, max(merged[-1].last_ns, one.last_ns))
+        else:
+            merged.append(one)
+    while len(merged) > PERIODS_MAX:
+        merged[:2] = [Period(merged[0].first_ns, merged[1].last_ns)]
+    return tuple(merged)
+
+
 def _never_decreasing(marks: Iterable[Mark], time_ns: int) -> Iterator[Mark]:
     """Raise each time to the one before it. Clocks may differ or go back, but a search needs an order."""
     for mark in marks:
@@ -323,13 +420,14 @@ def _never_decreasing(marks: Iterable[Mark], time_ns: int) -> Iterator[Mark]:
         yield Mark(mark.index, mark.revision, time_ns, bool(mark.is_approximate))
 
 
-def _split_segment(name: str, data: bytes) -> tuple[SegmentHeader, bytes]:
-    line, _, body = data.partition(b"\n")
+def _decode_header(name: str, line: bytes) -> SegmentHeader:
     header = decode_document(SegmentHeader, name, line)
     _check_name(name, header.name)
     if not header.marks or not header.first_index <= header.marks[-1].index == header.last_index:
         raise DamagedError(name, "is invalid: its marks do not fit its indexes")
-    return header, body
+    if max(header.size, header.entries_bytes) > SEGMENT_BYTES_MAX:
+        raise DamagedError(name, f"is invalid: it declares more than {SEGMENT_BYTES_MAX} bytes")
+    return header
 
 
 def _pack_entries(entries: Sequence[Entry], recipients: Recipients) -> tuple[bytes, int]:
@@ -379,6 +477,6 @@ def _check_stored(name: str, size: int, digest: str, expected: SegmentHeader | S
     if size < expected.size:
         raise DamagedError(name, f"is truncated: {expected.size - size} bytes are missing")
     if size > expected.size:
-        raise DamagedError(name, "is damaged: it is longer than it was written")
+        raise DamagedError(name, TOO_LONG)
     if digest != expected.digest:
         raise DamagedError(name, "is damaged: its digest is wrong")

@@ -5,14 +5,17 @@ A base is a snapshot, so it is converted by the code with which a follower recei
 
 from __future__ import annotations
 
+import errno
 import gc
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy import bolt
 from etcdpy.backend import NAMES, Backend, Bucket
+from etcdpy.backend.volume import volume_of
 from etcdpy.backup.applying import finish_compactions, offline_state
 from etcdpy.backup.errors import DamagedError
+from etcdpy.proto.sizes import human_bytes
 from etcdpy.raft.messages import ConfState, Snapshot
 from etcdpy.server.snapshots import (
     CONSISTENT_INDEX,
@@ -34,6 +37,7 @@ if TYPE_CHECKING:
 __all__ = ["ShowProgress", "no_progress", "opened_base", "temporary_backend", "unpacked_base"]
 
 GC_THRESHOLD: Final = 100_000
+HEAD_BYTES: Final = 32  # enough to recognise a database
 
 
 class Advancing(Protocol):
@@ -84,10 +88,18 @@ def unpacked_base(
     archive: Archive, base: BaseManifest, directory: Path, progress: ShowProgress
 ) -> Iterator[IncomingFile]:
     """Yield the snapshot of a base in a temporary file. Raises DamagedError, also for later reads of it."""
+    name, size = base.name_of(base.snapshot), base.snapshot.content_bytes
+    if (volume := volume_of(directory)) is not None and size > volume.available_bytes:
+        raise OSError(errno.ENOSPC, f"no space left for the {human_bytes(size)} that {base.name} declares")
     with IncomingFile(directory) as file:
-        with progress("Reading the base", base.snapshot.content_bytes) as shown:
+        with progress("Reading the base", size) as shown:
+            head = bytearray()
 
             def write(piece: bytes) -> None:
+                if len(head) < HEAD_BYTES:
+                    head.extend(piece[:HEAD_BYTES])
+                    if len(head) >= HEAD_BYTES and not bolt.is_database(bytes(head)):
+                        raise DamagedError(name, "is not a valid snapshot: it does not begin like one")
                 file.write(piece)
                 shown.advance(len(piece))
 
@@ -99,7 +111,7 @@ def unpacked_base(
             _check_fits(base, "index", int.from_bytes(index, "big"), base.index)
             yield file
         except (BadSnapshot, bolt.BoltError, ValueError) as error:
-            raise DamagedError(base.name_of(base.snapshot), f"is not a valid snapshot: {error}") from error
+            raise DamagedError(name, f"is not a valid snapshot: {error}") from error
 
 
 @contextmanager

@@ -9,13 +9,16 @@ from __future__ import annotations
 import functools
 from array import array
 from bisect import bisect_left, bisect_right
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Final
+from itertools import pairwise
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from etcdpy.backup import names
 from etcdpy.backup.errors import BackupError, DamagedError, MissingError, NewerFormatError, NotRestorableError
 from etcdpy.backup.format import Mark, Timeline
+from etcdpy.backup.threads import ReadAhead
+from etcdpy.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -24,12 +27,14 @@ if TYPE_CHECKING:
     from etcdpy.backup.format import BaseManifest, SegmentHeader
     from etcdpy.raft.messages import Entry
 
+T = TypeVar("T")
+
 # Segments overlap if one member continues the log while another begins behind a gap. The search for an index
 # looks at so many segments before it.
 OVERLAPS_MAX: Final = 8
 CACHED_HEADERS_MAX: Final = 64
 # `spans` reads all headers up to these numbers of segments, which takes a few seconds.
-CHECKED_REMOTE_MAX: Final = 200
+CHECKED_REMOTE_MAX: Final = 2_000
 CHECKED_LOCAL_MAX: Final = 10_000
 
 
@@ -57,6 +62,7 @@ class Choice:
             revision it is None: only the replay finds the index, and the last segment may go beyond it.
         is_after_end: the time is later than the last mark. The cluster was idle, or the rest is not archived.
         has_late_writes: the next writes have approximate marks, so they may be older than the time.
+        is_clock_wrong: a member's clock was wrong around that time.
     """
 
     base: BaseManifest
@@ -65,6 +71,7 @@ class Choice:
     mark: Mark | None = None
     is_after_end: bool = False
     has_late_writes: bool = False
+    is_clock_wrong: bool = False
 
     def time_warnings(self) -> Iterator[str]:
         """Yield the reasons for which this may not be the state that the cluster had at the time."""
@@ -75,6 +82,11 @@ class Choice:
                 "this revision may lack writes from before that time: a member archived the next ones while "
                 "it caught up, so their times are unknown. Choose by revision to include them"
             )
+        if self.is_clock_wrong:
+            yield (
+                "the time is not certain: the clock of a member was wrong around then, so this revision may "
+                "be earlier or later than the cluster's. Check the data, or choose by revision"
+            )
 
 
 class Catalog:
@@ -83,6 +95,7 @@ class Catalog:
     def __init__(self, archive: Archive) -> None:
         self.archive = archive
         found = [TimelineCatalog(archive, timeline_id) for timeline_id in archive.timeline_ids()]
+        found = [one for one in found if not one.is_claim]
         self.timelines = sorted(found, key=lambda one: one.timeline.created_ns)
 
     def choose_timeline(self, timeline_id: str | None = None) -> TimelineCatalog:
@@ -130,7 +143,9 @@ class TimelineCatalog:
         self.bases: list[BaseManifest] = []
         self.is_checked = False
         base_indexes = archive.base_indexes(timeline_id)
-        self.segments = array("Q", sorted(archive.segment_indexes(timeline_id)))
+        listed = dict(archive.segment_sizes(timeline_id))
+        self.segments = array("Q", sorted(listed))
+        self._sizes = array("Q", map(listed.__getitem__, self.segments))
         self.is_empty = not base_indexes and not self.segments
         self._listed_index_max = max([0, *base_indexes[-1:], *self.segments[-1:]])
         self._holes: set[int] = set()  # indexes at which the log is known to be interrupted
@@ -141,6 +156,12 @@ class TimelineCatalog:
             except (DamagedError, NewerFormatError) as error:
                 self.problems[names.manifest_name(timeline_id, index)] = error
         self.timeline = self._read_timeline()
+
+    @property
+    def is_claim(self) -> bool:
+        """Whether this folder is, or was, only the lock for beginning another timeline."""
+        is_deleted = isinstance(self.problems.get(names.timeline_name(self.id)), MissingError)
+        return self.is_empty and (self.timeline.is_claim or is_deleted)
 
     def choose(self, *, revision: int | None = None, time_ns: int | None = None) -> Choice:
         """Choose the files for a revision, for a time, or else for the newest state.
@@ -157,20 +178,49 @@ class TimelineCatalog:
                 raise error
         if choice is None or self._first_hole(choice.base.index, choice.last_index) is not None:
             raise self._refusal(revision, time_ns)
+        if time_ns is not None and self.is_time_uncertain(time_ns, choice.last_index):
+            return replace(choice, is_clock_wrong=True)
         return choice
+
+    def is_time_uncertain(self, time_ns: int, index: int) -> bool:
+        """Return whether a clock was wrong at a time, up to which the marks reach `index`."""
+        last, following = self.last_header(), self.covering(index + 1)
+        for header in filter(None, (last, following)):
+            if any(one.has(time_ns) for one in header.uncertain_times):
+                return True
+        if following is None or following.accounts_index is not None:
+            return False
+        # Release 0.1 records no periods. After its clock went back, later writes have one and the same time.
+        further = self.covering(following.last_index + 1)
+        marks = [one for one in (*following.marks, *(further.marks if further else ())) if one.index > index]
+        return any(a.time_ns == b.time_ns and a.revision < b.revision for a, b in pairwise(marks))
 
     def entries(self, after_index: int, last_index: int) -> Iterator[tuple[SegmentHeader, list[Entry]]]:
         """Yield the entries behind `after_index` up to `last_index`, one segment at a time.
 
         Raises DamagedError, which belongs into `exclude`, if a segment is missing or does not fit.
         """
-        previous = None
-        index = after_index + 1
-        while index <= last_index:
-            header, entries = self.archive.read_segment(self.id, self._segment_with(index))
-            self._check_link(previous, header)
-            yield header, entries[index - header.first_index : last_index + 1 - header.first_index]
-            previous, index = header, header.last_index + 1
+        read = functools.partial(self.archive.check_segment, self.id)
+        for header, body in self._follow(read, self.size_of, after_index, last_index):
+            entries = self.archive.unpack_segment(header, body)
+            yield header, entries[max(after_index + 1 - header.first_index, 0) :][: last_index - after_index]
+            after_index = header.last_index
+
+    def headers(self, after_index: int, last_index: int) -> Iterator[SegmentHeader]:
+        """Yield the headers of the segments that `entries` reads, and check their sizes. Raises like it."""
+        found = self._follow(lambda one: (self._check_header(one), b""), lambda _: 0, after_index, last_index)
+        return (header for header, _ in found)
+
+    def size_of(self, first_index: int) -> int:
+        """Return the size of a segment in the listing; 0 if it is not there."""
+        position = bisect_left(self.segments, first_index)
+        is_listed = position < len(self.segments) and self.segments[position] == first_index
+        return self._sizes[position] if is_listed else 0
+
+    def listed(self, after_index: int, last_index: int) -> array[int]:
+        """Return the first indexes of the segments that begin behind `after_index`, up to `last_index`."""
+        segments = self.segments
+        return segments[bisect_right(segments, after_index) : bisect_right(segments, last_index)]
 
     def exclude(self, error: DamagedError) -> None:
         """Leave out a damaged file. `choose` may then find an older base, or says what is left."""
@@ -192,6 +242,18 @@ class TimelineCatalog:
     def covering(self, index: int) -> SegmentHeader | None:
         """Return the header of a segment that has the entry `index`."""
         return next((one for one in self._headers_up_to(index) if one.last_index >= index), None)
+
+    def segment_with(self, index: int) -> int:
+        """Return the first index of the segment that has an entry. The listing may lack the newest ones."""
+        position = bisect_left(self.segments, index)
+        if position < len(self.segments) and self.segments[position] == index:
+            return index
+        header = self.covering(index)
+        if header is not None:
+            return header.first_index
+        if isinstance(known := self.problems.get(names.segment_name(self.id, index)), DamagedError):
+            raise known
+        return index
 
     def last_header(self) -> SegmentHeader | None:
         """Return the header at the end of the readable log."""
@@ -218,29 +280,47 @@ class TimelineCatalog:
         is_ahead = len(later) == 1 and bool(self.segments) and self.segments[-1] <= last_index
         return "the log has not reached the next base" if is_ahead else None
 
-    def check_headers(self, advance: Callable[[], object] = lambda: None) -> None:
-        """Read all headers, to find the holes that bisection misses. `advance` is called for each."""
-        previous = None
-        for first_index in self.segments[:]:
+    def check_headers(self, advance: Callable[[], object] = lambda: None, after_index: int = 0) -> None:
+        """Read the headers behind an index, to find the holes that bisection misses, and wrong sizes.
+
+        `advance` is called for each.
+        """
+        previous = self.covering(after_index) if after_index else None
+        indexes = self.listed(after_index, self._listed_index_max)
+        ahead = self._read_ahead(self._check_header, indexes)
+        for first_index in indexes:
             advance()
-            header = self.header(first_index)
-            if header is None:
-                continue
             try:
+                header = ahead.get(first_index)
                 self._check_link(previous, header)
-            except DamagedError as error:
-                self.exclude(error)
+            except (DamagedError, NewerFormatError) as error:
+                self.problems.setdefault(names.segment_name(self.id, first_index), error)
+                self._drop_segment(first_index)
                 continue
             if previous is not None and first_index > previous.last_index + 1:
                 self._holes.add(previous.last_index + 1)
             if previous is None or header.last_index > previous.last_index:
                 previous = header
-        self.is_checked = True
+        self.is_checked |= not after_index
+
+    def check_sizes(self) -> None:
+        """Check that files exist and have their sizes: all bases, and the log behind the newest one.
+
+        Also leave out the files whose content a member has found damaged.
+        """
+        for base in self.bases[:]:
+            try:
+                self.archive.check_base_sizes(base)
+            except DamagedError as error:
+                self.exclude(error)
+        for damage in [base.damage for base in self.bases if base.damage is not None]:
+            if self._is_in_use(damage.name):
+                self.exclude(DamagedError(damage.name, f"{damage.problem}, as a member has found"))
+        self.check_headers(after_index=self.bases[-1].index if self.bases and self._is_long else 0)
 
     def spans(self) -> list[Span]:
         """Return what can be restored, oldest first. Between two spans is a gap."""
-        checked_max = CHECKED_REMOTE_MAX if self.archive.store.is_remote else CHECKED_LOCAL_MAX
-        if not self.is_checked and len(self.segments) <= checked_max:
+        if not self.is_checked and not self._is_long:
             self.check_headers()
         spans: list[Span] = []
         for base, following in zip(self.bases, [*self.bases[1:], None], strict=False):
@@ -260,7 +340,7 @@ class TimelineCatalog:
         lines += [f"  {error}" for error in self.problems.values() if str(error) not in "".join(lines)][:10]
         if not self.is_checked:
             lines.append("  if no other file is damaged; `etcdpyutl backup verify` checks all of them")
-        return "\n".join(lines)
+        return "\n".join(map(printable, lines))
 
     # ---- choosing
 
@@ -342,16 +422,42 @@ class TimelineCatalog:
         end = bisect_right(self.segments, index)
         return filter(None, map(self.header, reversed(self.segments[max(0, end - OVERLAPS_MAX) : end])))
 
-    def _segment_with(self, index: int) -> int:
-        position = bisect_left(self.segments, index)
-        if position < len(self.segments) and self.segments[position] == index:
-            return index
-        header = self.covering(index)
-        if header is None:
-            name = names.segment_name(self.id, index)
-            known = self.problems.get(name)
-            raise known if isinstance(known, DamagedError) else MissingError(name)
-        return header.first_index
+    @property
+    def _is_long(self) -> bool:
+        return len(self.segments) > (
+            CHECKED_REMOTE_MAX if self.archive.store.is_remote else CHECKED_LOCAL_MAX
+        )
+
+    def _is_in_use(self, name: str) -> bool:
+        """Return whether a name is that of a listed segment or of a file of a usable base."""
+        folder, _, last = name.rpartition("/")
+        if folder == names.log_folder(self.id) and names.SEGMENT.fullmatch(last):
+            return self.size_of(int(last)) > 0
+        return any(name == base.name_of(file) for base in self.bases for file in base.files)
+
+    def _follow(
+        self,
+        read: Callable[[int], tuple[SegmentHeader, bytes]],
+        size_of: Callable[[int], int],
+        after_index: int,
+        last_index: int,
+    ) -> Iterator[tuple[SegmentHeader, bytes]]:
+        """Yield what `read` returns for each segment of a part of the log."""
+        ahead = self._read_ahead(read, self.listed(after_index, last_index), size_of)
+        previous, index = None, after_index + 1
+        while index <= last_index:
+            header, body = ahead.get(self.segment_with(index))
+            self._check_link(previous, header)
+            yield header, body
+            previous, index = header, header.last_index + 1
+
+    def _read_ahead(
+        self, read: Callable[[int], T], indexes: array[int], size_of: Callable[[int], int] = lambda _: 0
+    ) -> ReadAhead[T]:
+        return ReadAhead(read, indexes if self.archive.store.is_remote else (), size_of)
+
+    def _check_header(self, first_index: int) -> SegmentHeader:
+        return self.archive.check_header(self.id, first_index, self.size_of(first_index))
 
     def _check_link(self, previous: SegmentHeader | None, header: SegmentHeader) -> None:
         if previous is None or previous.last_index + 1 != header.first_index:
@@ -372,7 +478,7 @@ class TimelineCatalog:
         self._holes.add(first_index)
         position = bisect_left(self.segments, first_index)
         if position < len(self.segments) and self.segments[position] == first_index:
-            del self.segments[position]
+            del self.segments[position], self._sizes[position]
 
     def _first_hole(self, after_index: int, last_index: int) -> int | None:
         """Return the first index in a range that is known to be in no segment."""

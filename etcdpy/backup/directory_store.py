@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
 from etcdpy import fsync
-from etcdpy.backup.errors import MissingError, StoreError
+from etcdpy.backup.errors import MissingError, StoreError, UnavailableError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 # Between the name of a file and a random number, while the file is written.
 TEMPORARY_MARK: Final = ".tmp-"
 _ABSENT: Final = (FileNotFoundError, NotADirectoryError)
+# What a network file system reports while its server is away.
+_TRANSIENT: Final = (errno.EIO, errno.ESTALE, errno.ETIMEDOUT, errno.EAGAIN, errno.ENOTCONN, errno.EHOSTDOWN)
 
 
 class DirectoryStore:
@@ -61,6 +63,13 @@ class DirectoryStore:
     def files(self, folder: str, after: str = "") -> Iterator[str]:
         return (one.name for one in self._entries(self._root / folder) if one.name > after)
 
+    def sizes(self, folder: str, after: str = "") -> Iterator[tuple[str, int]]:
+        with _explained("list", self._root / folder):
+            for one in self._entries(self._root / folder):
+                with suppress(FileNotFoundError):  # it was deleted after the listing
+                    if one.name > after:
+                        yield one.name, one.stat().st_size
+
     def folders(self) -> list[str]:
         with _explained("list", self._root):
             return [one.name for one in self._entries(self._root) if one.is_dir()]
@@ -71,6 +80,9 @@ class DirectoryStore:
             path.unlink()
             # Pruning relies on the order of its deletions.
             fsync.sync_name(path)
+            if path.parent.parent == self._root:
+                with suppress(OSError):  # as in a bucket, a folder without files is no timeline
+                    path.parent.rmdir()
 
     def _entries(self, directory: Path) -> Iterator[os.DirEntry[str]]:
         with _explained("list", directory), suppress(FileNotFoundError), os.scandir(directory) as entries:
@@ -138,4 +150,5 @@ def _explained(action: str, path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise StoreError(f"cannot {action} {path}: {(error.strerror or str(error)).lower()}") from error
+        kind = UnavailableError if error.errno in _TRANSIENT else StoreError
+        raise kind(f"cannot {action} {path}: {(error.strerror or str(error)).lower()}") from error

@@ -65,8 +65,9 @@ def _checksum(fields: dict[str, Any]) -> str:
 def _build(kind: Any, value: Any) -> Any:
     """Turn a value of JSON into the annotated type `kind`. Raises TypeError or ValueError."""
     if type(value) is kind:
-        return value
+        return _in_range(value) if kind is int else value
     if kind is Mark and list(map(type, value)) == [int, int, int, bool]:
+        _in_range(value[0] | value[1] | value[2])
         return Mark(*value)
     if isinstance(kind, types.UnionType):
         return None if value is None else _build(typing.get_args(kind)[0], value)
@@ -75,6 +76,12 @@ def _build(kind: Any, value: Any) -> Any:
     if isinstance(value, dict) and isinstance(kind, type) and dataclasses.is_dataclass(kind):
         return kind(**{name: _build(hint, value[name]) for name, hint in _hints(kind) if name in value})
     raise TypeError(f"found {type(value).__name__} instead of {kind.__name__}")
+
+
+def _in_range(number: int) -> int:
+    if number >> 64:
+        raise ValueError("a number is negative or too large")
+    return number
 
 
 @functools.cache

@@ -5,12 +5,11 @@ Only the streaming functions of `pyrage` are used: the others stop all threads u
 
 from __future__ import annotations
 
-import queue
-import threading
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.backup.errors import SettingError, WrongKeyError
 from etcdpy.backup.location import import_extra
+from etcdpy.escaping import printable
 from etcdpy.text_input import decode_text, split_list, unwrap
 
 if TYPE_CHECKING:
@@ -57,7 +56,7 @@ class Identities:
 
     def check(self, name: str, recipients: Iterable[str]) -> None:
         """Raise WrongKeyError unless one of the keys belongs to one of the recipients of a file."""
-        wanted = sorted(recipients)
+        wanted = sorted(map(printable, recipients))
         own = [str(key.to_public()) for key in self._keys]
         if not set(own).intersection(wanted):
             given = (
@@ -68,44 +67,6 @@ class Identities:
     def decrypt(self, pieces: Iterable[bytes], write: Callable[[bytes], object]) -> None:
         """Pass the content of an age file to `write`. Raises ValueError if it cannot be decrypted."""
         _Streams(pieces, write).run(_pyrage().decrypt_io, self._keys)
-
-
-class Encryptor:
-    """Encrypts data that arrives in pieces. `pyrage` pulls its input, so it runs in a thread of its own."""
-
-    def __init__(self, recipients: Recipients, write: Callable[[bytes], object]) -> None:
-        self._pieces: queue.Queue[bytes | None] = queue.Queue(maxsize=2)
-        self._error: BaseException | None = None
-        self._worker = threading.Thread(
-            target=self._run, args=(recipients, write), name="backup-encryption", daemon=True
-        )
-        self._worker.start()
-
-    def write(self, data: bytes) -> None:
-        if self._error is not None:
-            raise self._error
-        self._pieces.put(data)
-
-    def finish(self) -> None:
-        """Write the end of the file."""
-        self.close()
-        if self._error is not None:
-            raise self._error
-
-    def close(self) -> None:
-        """End the thread. May be called again."""
-        if self._worker.is_alive():
-            self._pieces.put(None)
-            self._worker.join()
-
-    def _run(self, recipients: Recipients, write: Callable[[bytes], object]) -> None:
-        pieces = iter(self._pieces.get, None)
-        try:
-            recipients.encrypt(pieces, write)
-        except BaseException as error:  # noqa: BLE001 - raised in the writing thread
-            self._error = error
-        for _ in pieces:  # the writing thread must not wait for room in the queue
-            pass
 
 
 def generate_identity() -> tuple[str, str]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from etcdpy.escaping import printable
+
 
 class BackupError(Exception):
     """Base class of all errors of this package."""
@@ -15,12 +17,17 @@ class StoreError(BackupError):
     """The store is unreachable, full or refuses. A write that fails in this way may still have arrived."""
 
 
+class UnavailableError(StoreError):
+    """The store has failed in a way that may pass by itself: a timeout, a lost connection, an overload."""
+
+
 class DamagedError(BackupError):
     """A file of the archive is not as it was written. `name` is its name in the store."""
 
     def __init__(self, name: str, problem: str) -> None:
-        super().__init__(f"{name} {problem}")
+        super().__init__(printable(f"{name} {problem}"))
         self.name = name
+        self.problem = problem
 
 
 class MissingError(DamagedError):

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from etcdpy.raft.messages import Entry
 
 FORMAT: Final = 1
+# The `reason` of a claim; see `Timeline.is_claim`.
+CLAIM: Final = "reserved while the members begin its parent"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,6 +47,11 @@ class Timeline:
     start_term: int = 0
     start_revision: int = 0
     anchor: Anchor | None = None
+
+    @property
+    def is_claim(self) -> bool:
+        """Whether this is only a lock, which a member holds while it creates the timeline `parent`."""
+        return self.reason == CLAIM
 
 
 class Mark(NamedTuple):
@@ -74,6 +81,17 @@ class Anchor:
         return cls(entry.index, entry.term, hashlib.sha256(identity).hexdigest())
 
 
+@dataclass(frozen=True, slots=True, order=True)
+class Period:
+    """The times from `first_ns` to `last_ns`."""
+
+    first_ns: int
+    last_ns: int
+
+    def has(self, time_ns: int) -> bool:
+        return self.first_ns <= time_ns <= self.last_ns
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SegmentHeader:
     """Describes the entries from `first_index` to `last_index`.
@@ -86,6 +104,8 @@ class SegmentHeader:
         entries_bytes: the size of the body when it is unpacked.
         size, digest: of the stored body. The digest is SHA-256.
         previous_digest: `digest` of the segment before; empty at the beginning and behind a gap.
+        uncertain_times: the latest periods of the timeline in which a clock was wrong.
+        accounts_index: no later entry up to `last_index` changes users or roles; None if that is not known.
     """
 
     timeline: str
@@ -103,6 +123,8 @@ class SegmentHeader:
     size: int
     digest: str
     previous_digest: str
+    uncertain_times: tuple[Period, ...] = ()
+    accounts_index: int | None = None
 
     @property
     def name(self) -> str:
@@ -115,6 +137,15 @@ class Gap:
 
     after_index: int
     reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Damage:
+    """A file that a member has found missing or damaged. The state after a later `index` does not need it."""
+
+    name: str
+    problem: str
+    index: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +165,7 @@ class BaseState:
     Attributes:
         release, lease_ttl_min_s: of the member that had this state.
         anchor: the last entry with data up to `index`, if it is known.
+        damage: what this base was made to replace.
     """
 
     index: int
@@ -144,6 +176,7 @@ class BaseState:
     lease_ttl_min_s: int
     anchor: Anchor | None = None
     gap: Gap | None = None
+    damage: Damage | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

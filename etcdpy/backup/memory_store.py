@@ -56,9 +56,12 @@ class MemoryStore:
             return self.contents[name][start : None if length is None else start + length]
 
     def files(self, folder: str, after: str = "") -> Iterator[str]:
+        return (name for name, _ in self.sizes(folder, after))
+
+    def sizes(self, folder: str, after: str = "") -> Iterator[tuple[str, int]]:
         with self._operation("list", folder):
-            parts = [name.rpartition("/") for name in self.contents]
-        return (last for parent, _, last in parts if parent == folder and last > after)
+            parts = [(*name.rpartition("/"), len(data)) for name, data in self.contents.items()]
+        return ((last, size) for parent, _, last, size in parts if parent == folder and last > after)
 
     def folders(self) -> list[str]:
         with self._operation("list", ""):

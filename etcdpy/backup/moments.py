@@ -38,6 +38,9 @@ def parse_time(text: str) -> int:
     plain = re.sub(r"( [+-]\d{4}) [A-Z]{3,5}$", r"\1", unwrap(text).upper())  # as Go prints it
     plain = re.sub(r" *(UTC|GMT)$", "Z", plain)
     plain = re.sub(r" +(?=[+-]\d\d:?\d\d$)", "", plain)
+    # `fromisoformat` reads 14.30 and 14:30.5 as fractions of a second.
+    if re.search(r"[.,]", re.sub(r"(?<=\d\d:\d\d:\d\d)[.,]|(?<=[T ]\d{6})[.,]", "", plain, count=1)):
+        raise SettingError(f"{text!r} is not a time {example}: only seconds may have a fraction")
     try:
         moment = datetime.fromisoformat(plain)
     except ValueError:

@@ -35,10 +35,17 @@ def newest_accounts(replay: Replay, progress: ShowProgress) -> Accounts:
     timeline, end = replay.timeline, replay.timeline.newest()
     if end is None or end.index <= replay.index:
         return Accounts.of(replay.state)
-    last_index = max([replay.index, *(span.last.index for span in timeline.spans())])
+    header = timeline.last_header()
+    if header is not None and header.last_index == end.index and header.accounts_index is not None:
+        last_index = header.accounts_index
+    else:
+        last_index = max([replay.index, *(span.last.index for span in timeline.spans())])
+    if last_index <= replay.index:
+        return Accounts.of(replay.state)
     with temporary_backend(replay.directory / "accounts.db") as backend:
         _copy_latest(replay, backend, progress)
         state, first_index = offline_state(backend, 1), backend.consistent_index
+        last_index = max(last_index, first_index)
         with progress("Comparing users", last_index - first_index, in_bytes=False) as shown:
             for header, entries in timeline.entries(first_index, last_index):
                 try:

@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import os
 import re
+import ssl
+from base64 import b64decode
 from contextlib import contextmanager, suppress
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Final
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
-from etcdpy.backup.errors import BackupError, MissingError, SettingError, StoreError
+from etcdpy.backup.errors import BackupError, MissingError, SettingError, StoreError, UnavailableError
 from etcdpy.backup.location import import_extra
+from etcdpy.backup.threads import Feeder
+from etcdpy.escaping import printable
 from etcdpy.redaction import HIDDEN, hide_in_message, looks_secret
-from etcdpy.text_input import unwrap
+from etcdpy.text_input import decode_text, unwrap
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from etcdpy.backup.location import Location
 
@@ -29,6 +35,15 @@ REQUEST_TIMEOUT: Final = timedelta(seconds=60)
 RETRIES: Final = {"max_retries": 3, "retry_timeout": timedelta(seconds=10)}
 REASON_LENGTH_MAX: Final = 400
 SECRET_LENGTH_MIN: Final = 4  # hiding a shorter value would hide parts of all words
+CA_BUNDLE_BYTES_MAX: Final = 4 << 20
+PROFILE_IGNORED: Final = (
+    "AWS_PROFILE is not supported: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, "
+    "which `aws configure export-credentials --format env` prints"
+)
+# A failure of the connection, or a status that asks for another attempt.
+_TRANSIENT: Final = re.compile(r"status code: (5\d\d|408|429)|HTTP error|error decoding response body")
+_CERTIFICATE: Final = re.compile(r"(?i)InvalidCertificate\(\s*(?:Other\(\s*OtherError\(\s*)?(\w+)")
+_PEM_CERTIFICATE: Final = re.compile(r"(?s)-----BEGIN CERTIFICATE-----(.*?)-----END CERTIFICATE-----")
 _CLASSES: Final = {"s3": "S3Store", "gs": "GCSStore", "az": "AzureStore"}
 # The library reads these variables too, but it keeps the line end or the quotes that a file of secrets adds.
 _VARIABLES: Final[dict[str, dict[str, tuple[str, ...]]]] = {
@@ -61,6 +76,8 @@ class ObjectStore:
         options: dict[str, object] = {"connect_timeout": CONNECT_TIMEOUT, "timeout": REQUEST_TIMEOUT}
         if settings.get("endpoint", "").startswith("http://"):
             options["allow_http"] = True
+        if location.scheme == "s3" and (bundle := unwrap(os.environ.get("AWS_CA_BUNDLE", ""))):
+            options["root_certificate"] = _read_certificates(Path(bundle))
         if "endpoint" in settings and location.scheme == "gs":
             settings["base_url"] = settings.pop("endpoint")
         if "endpoint" in settings and location.scheme == "s3":
@@ -83,9 +100,7 @@ class ObjectStore:
         return True
 
     def upload(self, name: str) -> _PartUpload:
-        with _explained(f"cannot write {name} to {self.url}"):
-            writer = self._library.open_writer(self._store, name, buffer_size=PART_BYTES, max_concurrency=2)
-        return _PartUpload(self, name, writer)
+        return _PartUpload(self, name, partial(self._put, name))
 
     def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
         options: dict[str, object] = {}
@@ -105,6 +120,9 @@ class ObjectStore:
                 raise
 
     def files(self, folder: str, after: str = "") -> Iterator[str]:
+        return (name for name, _ in self.sizes(folder, after))
+
+    def sizes(self, folder: str, after: str = "") -> Iterator[tuple[str, int]]:
         with _explained(f"cannot list {self.url}"):
             for page in self._store.list(
                 folder, offset=f"{folder}/{after}" if after else None, chunk_size=1000
@@ -112,7 +130,7 @@ class ObjectStore:
                 for one in page:
                     parent, _, last = one["path"].rpartition("/")
                     if parent == folder and last > after:
-                        yield last
+                        yield last, one["size"]
 
     def folders(self) -> list[str]:
         with _explained(f"cannot list {self.url}"):
@@ -122,31 +140,50 @@ class ObjectStore:
         with _explained(f"cannot delete {name} from {self.url}"), suppress(FileNotFoundError):
             self._store.delete(name)
 
+    def _put(self, name: str, content: bytes | Iterator[bytes]) -> None:
+        """Write bytes with one request, and an iterator in parts, which are removed if it or a part fails."""
+        with _explained(f"cannot write {name} to {self.url}"):
+            self._store.put(name, content, chunk_size=PART_BYTES, max_concurrency=2)
+
 
 class _PartUpload:
-    """`Upload` in parts. The library cannot abort one, so its parts stay until the bucket expires them."""
+    """`Upload` that begins a multipart upload once the content exceeds one part."""
 
-    def __init__(self, store: ObjectStore, name: str, writer: Any) -> None:
+    def __init__(self, store: ObjectStore, name: str, put: Callable[[bytes | Iterator[bytes]], None]) -> None:
         self._store = store
         self._name = name
-        self._writer = writer
-        self._failure = f"cannot write {name} to {store.url}"
+        self._put = put
+        self._start = bytearray()
+        self._parts: Feeder | None = None
         self._may_exist = False
 
     def write(self, data: bytes) -> None:
-        with _explained(self._failure):
-            self._writer.write(data)
+        if self._parts is None:
+            self._start += data
+            if len(self._start) <= PART_BYTES:
+                return
+            data, self._start = bytes(self._start), bytearray()
+            self._parts = Feeder(self._put, "backup-upload")
+        self._parts.write(data)
 
     def finish(self) -> None:
         self._may_exist = True
-        with _explained(self._failure):
-            self._writer.close()
+        if self._parts is None:
+            self._put(bytes(self._start))
+        else:
+            self._parts.finish()
 
     def abort(self) -> None:
-        self._writer = None
+        if self._parts is not None:
+            self._parts.close()
         if self._may_exist:
             with suppress(StoreError):
                 self._store.delete(self._name)
+
+
+def is_profile_ignored() -> bool:
+    """Return whether the environment expects keys from a profile of the AWS tools."""
+    return bool(os.environ.get("AWS_PROFILE")) and not os.environ.get("AWS_ACCESS_KEY_ID")
 
 
 def _settings(location: Location) -> dict[str, str]:
@@ -161,6 +198,24 @@ def _settings(location: Location) -> dict[str, str]:
     return {name: value for name, value in settings.items() if value}
 
 
+def _read_certificates(path: Path) -> str:
+    """Return the certificates in the file of `AWS_CA_BUNDLE` as plain PEM. Raises SettingError."""
+    try:
+        with path.open("rb") as file:
+            data = file.read(CA_BUNDLE_BYTES_MAX)
+    except OSError as error:
+        raise SettingError(f"AWS_CA_BUNDLE: cannot read {path}: {(error.strerror or '').lower()}") from error
+    try:
+        found = [b64decode(body) for body in _PEM_CERTIFICATE.findall(decode_text(data, "replace"))] or [data]
+        text = "".join(map(ssl.DER_cert_to_PEM_cert, found))
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=text)
+    except (ValueError, ssl.SSLError):
+        raise SettingError(
+            f"AWS_CA_BUNDLE: {path} does not contain valid certificates in PEM format"
+        ) from None
+    return text
+
+
 @contextmanager
 def _explained(failure: str, kind: type[BackupError] = StoreError) -> Iterator[None]:
     """Replace an error of the library, whose text may contain credentials."""
@@ -172,7 +227,16 @@ def _explained(failure: str, kind: type[BackupError] = StoreError) -> Iterator[N
         # A panic in Rust, for example about a variable with a line break, is not an `Exception`.
         if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
             raise
-        raise kind(f"{failure}: {_reason(str(error))}") from None
+        text, advice = str(error), ""
+        if certificate := _CERTIFICATE.search(text):
+            advice = f"; the certificate of the server is not accepted ({certificate[1]})"
+            if certificate[1] == "UnknownIssuer":
+                advice += ": name the file of its CA in AWS_CA_BUNDLE (S3 only) or SSL_CERT_FILE"
+        elif kind is StoreError and _TRANSIENT.search(text):
+            kind = UnavailableError
+        if " s3://" in failure and is_profile_ignored():
+            advice += f"; {PROFILE_IGNORED}"
+        raise kind(f"{failure}: {_reason(text)}{advice}") from None
 
 
 def _reason(text: str) -> str:
@@ -182,10 +246,10 @@ def _reason(text: str) -> str:
     answer = ": ".join(re.findall(r"<(?:Code|Message)>([^<]*)<", text))
     text = re.sub(r"(?s)<[?\w].*", lambda _: answer, text)
     text = re.sub(r"(?<=\S)\?\S+", "", hide_in_message(text))
-    if cause := re.search(r'message: "([^"]+)"|(TimedOut|InvalidCertificate\(\w+)', details):
-        text += f" ({cause[1] or cause[2].replace('(', ': ')})"
+    if cause := re.search(r'message: "([^"]+)"|(TimedOut)', details):
+        text += f" ({cause[1] or cause[2]})"
     for name, value in os.environ.items():
         is_secret = name.startswith(("AWS_", "AZURE_", "GOOGLE_")) and looks_secret(name)
         if is_secret and len(secret := unwrap(value)) >= SECRET_LENGTH_MIN:
             text = text.replace(secret, HIDDEN).replace(quote(secret, safe=""), HIDDEN)
-    return " ".join(text.split())[:REASON_LENGTH_MAX]
+    return printable(" ".join(text.split())[:REASON_LENGTH_MAX])

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.backup.encryption import Encryptor
+from etcdpy.backup.threads import Feeder
 
 if sys.version_info >= (3, 14):
     from compression import zstd
@@ -35,7 +36,8 @@ class Packer:
 
     def __init__(self, recipients: Recipients, write: Callable[[bytes], object]) -> None:
         self._compressor = zstd.ZstdCompressor(LEVEL)
-        self._encryptor = Encryptor(recipients, write) if recipients else None
+        encrypt = partial(recipients.encrypt, write=write)
+        self._encryptor = Feeder(encrypt, "backup-encryption") if recipients else None
         self._write = write if self._encryptor is None else self._encryptor.write
 
     def write(self, data: bytes | memoryview) -> None:

@@ -123,6 +123,8 @@ def explained_failures(parent: Path | None) -> Iterator[None]:
         reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
         place = f" in {parent}: {reason}" if parent else f": {reason}. Set TMPDIR to a directory with room"
         raise BackupError(f"cannot write the temporary files of the replay{place}") from error
+    except MemoryError:
+        raise BackupError("there is not enough memory to read the archive") from None
 
 
 @contextmanager

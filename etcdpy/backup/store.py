@@ -47,6 +47,9 @@ class Store(Protocol):
     def files(self, folder: str, after: str = "") -> Iterator[str]:
         """Yield the names in a folder, without the folder, that are greater than `after`, in any order."""
 
+    def sizes(self, folder: str, after: str = "") -> Iterator[tuple[str, int]]:
+        """Yield the same names as `files`, each with the size of its file."""
+
     def folders(self) -> list[str]:
         """Return the folders at the top."""
 

@@ -472,13 +472,16 @@ class BackupFlags:
     backup_url: str = flag(
         STRING,
         "",
-        "Archive all changes at this URL: file:///PATH, or with etcdpy-server[backup] s3://, gs:// or az://.",
+        "Archive all changes at this URL: file:///PATH, or with etcdpy-server[backup] s3://, gs:// or az://. "
+        "The value none confirms that a member has no backup any more.",
     )
     backup_retention_s: float = flag(
         LONG_DURATION, 7 * 24 * 3600.0, "Time for which each state can be restored, such as 36h or 30d."
     )
     backup_recipient: tuple[str, ...] = flag(
-        REPEATED, (), "Public age key (age1...) with which the archive is encrypted. Can be repeated."
+        REPEATED,
+        (),
+        "Public age key (age1...) with which the archive is encrypted, or none. Can be repeated.",
     )
     backup_interval_s: float = flag(
         LONG_DURATION, 5.0, "Time between two uploads of changes to the archive, at least 100ms."

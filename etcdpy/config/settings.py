@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from etcdpy.auth import BadTokenOptions, make_tokens
@@ -58,6 +58,7 @@ DEFAULTS_FOR_ZERO: Mapping[str, float | str] = {
 }
 PEER_TIMEOUT_MIN_S = 5.0
 HOUR_S = 3600
+NONE = "none"
 
 
 @dataclass(kw_only=True)
@@ -73,11 +74,23 @@ class Config(
     ClusteringFlags,
     MemberFlags,
 ):
-    """All settings of a member. `explicit` contains the names of the flags that were set, from any source."""
+    """All settings of a member.
+
+    Attributes:
+        explicit: the names of the flags that were set, from any source.
+        empty_variables: those whose environment variables are empty, and therefore ignored.
+        declined: the flags of the backup that were set to `none`. Their attributes are empty.
+    """
 
     explicit: frozenset[str] = frozenset()
+    empty_variables: frozenset[str] = field(default=frozenset(), compare=False)
+    declined: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
+        if self.backup_url == NONE:
+            self.backup_url, self.declined = "", self.declined | {"backup-url"}
+        if self.backup_recipient == (NONE,):
+            self.backup_recipient, self.declined = (), self.declined | {"backup-recipient"}
         if self.data_dir == DATA_DIR_DEFAULT:
             self.data_dir = self.data_dir.parent / f"{self.name}.etcd"
         for attribute, default in DEFAULTS_FOR_ZERO.items():

@@ -123,7 +123,8 @@ def load(
         values["advertise-client-urls"] = ()
     fill_hosts(values, default_host, messages)
     attributes = {FLAGS[name].attribute: value for name, value in values.items()}
-    return Config(**attributes, explicit=explicit)
+    empty = (name for name, flag in FLAGS.items() if not unwrap(environment.get(flag.variable, "unset")))
+    return Config(**attributes, explicit=explicit, empty_variables=frozenset(empty) - explicit)
 
 
 def from_file(path: str, ignored: Sequence[str], messages: list[DeferredLog]) -> dict[str, Any]:

@@ -150,8 +150,6 @@ def find_warnings(config: Config) -> list[tuple[str, dict[str, object]]]:
         found.append(("use default bcrypt cost instead of the invalid given cost", fields))
     if config.auth_token.split(",")[0] == "simple":
         found.append((SIMPLE_TOKEN, {}))
-    if not config.backup_url and (config.backup_recipient or config.is_set("backup-retention")):
-        found.append(("no backup is made, because --backup-url is not set", {}))
     if config.unsafe_no_fsync:
         found.append(("fsync is disabled; a crash of this machine causes data loss", {}))
     ineffective = ineffective_gates(config)

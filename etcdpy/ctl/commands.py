@@ -352,6 +352,14 @@ DOCTOR: Final = Command(
     title=MAINTENANCE,
     is_addition=True,
 )
+BACKUP: Final = Command(
+    "backup",
+    "Manages the continuous backup of members with --backup-url",
+    commands=(_command("backup now", "Makes a base, waits for it and prints its revision", "backup", "now"),),
+    parents=(NAME,),
+    title=MAINTENANCE,
+    is_addition=True,
+)
 ROLLBACK: Final = Command(
     "rollback",
     "Puts a key or prefix back as it was, as new writes",
@@ -432,6 +440,7 @@ ROOT: Final = Command(
         ),
         DOCTOR,
         USAGE,
+        BACKUP,
         ENDPOINT,
         _command(
             "move-leader",

@@ -132,7 +132,9 @@ MOMENT_FLAGS = (
 )
 
 
-def _backup_command(name: str, short: str, arguments: str, flags: tuple[Flag, ...]) -> Command:
+def _backup_command(
+    name: str, short: str, arguments: str, flags: tuple[Flag, ...], retry_s: float = 120.0
+) -> Command:
     def run(words: Sequence[str], options: Options) -> None:
         # Imported here, so that the other commands do not load the package `backup`.
         from etcdpy.utl.backup import run_command
@@ -140,7 +142,10 @@ def _backup_command(name: str, short: str, arguments: str, flags: tuple[Flag, ..
         run_command(name, words, options)
 
     usage = f"{NAME} backup {name} {arguments} [flags]"
-    return Command(name, short, usage=usage, flags=flags, run=run, parents=(NAME, "backup"))
+    retry = Flag(
+        "retry-timeout", Seconds(retry_s), "How long to retry each request while the store is unavailable"
+    )
+    return Command(name, short, usage=usage, flags=(*flags, retry), run=run, parents=(NAME, "backup"))
 
 
 BACKUP = Command(
@@ -152,7 +157,9 @@ BACKUP = Command(
         _backup_command(
             "export", "Writes the state at a moment as an ordinary snapshot", "<url> <filename>", MOMENT_FLAGS
         ),
-        _backup_command("list", "Lists the revisions and times that can be restored", "<url>", ()),
+        _backup_command(
+            "list", "Lists the revisions and times that can be restored", "<url>", (), retry_s=10.0
+        ),
         _backup_command(
             "restore",
             "Restores the state at a moment to the data directory of a member of a new cluster",

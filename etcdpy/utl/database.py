@@ -158,12 +158,14 @@ def write_database(
     *,
     bump: int = 0,
     v2_rows: Iterable[tuple[bytes, bytes]] = (),
+    identity_rows: Iterable[tuple[bytes, bytes]] = (),
 ) -> None:
     """Write the contents to a new LMDB database at `target`, with the given position and membership.
 
     Args:
         bump: number by which the latest revision is increased; older revisions are then compacted.
         v2_rows: rows of the v2 store, which bbolt files do not contain.
+        identity_rows: notes for the new member alone.
 
     Raises:
         CommandError: the database cannot be written.
@@ -175,6 +177,8 @@ def write_database(
         membership.replace(members)
         for key, value in v2_rows:
             backend.put(Bucket.V2, key, value)
+        for key, value in identity_rows:
+            backend.put(Bucket.IDENTITY, key, value)
         backend.put(Bucket.META, CONF_STATE, encode_conf_state(membership.conf_state()))
         backend.flush_sync()
         with Progress("Writing the database", 2 * contents.records, in_bytes=False) as progress:

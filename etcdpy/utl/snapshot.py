@@ -157,6 +157,7 @@ def write_member(
     cluster: Cluster,
     bump: int,
     v2_rows: Iterable[tuple[bytes, bytes]] = (),
+    identity_rows: Iterable[tuple[bytes, bytes]] = (),
 ) -> None:
     """Write the database and the log of the local member of a new cluster. See `write_database`."""
     members = {member.id: member for member in cluster.members}
@@ -164,7 +165,15 @@ def write_member(
         len(members), BOOTSTRAP_TERM, ConfState(voters=sorted(members)), dump_store(ClusterState(members))
     )
     position = Position(head.index, head.term)
-    write_database(contents, staging.backend, position, ClusterState(members), bump=bump, v2_rows=v2_rows)
+    write_database(
+        contents,
+        staging.backend,
+        position,
+        ClusterState(members),
+        bump=bump,
+        v2_rows=v2_rows,
+        identity_rows=identity_rows,
+    )
     log = create_log(staging, Identity(cluster.local.id, cluster.id))
     state = HardState(BOOTSTRAP_TERM, cluster.members[0].id, head.index)
     log.append(_first_entries(cluster), raft_codec.encode_hard_state(state), sync=True)

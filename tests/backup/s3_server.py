@@ -56,6 +56,10 @@ class S3Server:
         eventually(self._listens, START_SECONDS_MAX)
         eventually(self._takes_writes, START_SECONDS_MAX)
 
+    def unfinished_uploads(self):
+        """Return the XML that lists the multipart uploads."""
+        return self._request("GET", "?uploads=")
+
     def kill(self):
         if self._process is not None:
             self._process.kill()
@@ -67,10 +71,22 @@ class S3Server:
         assert self._process.poll() is None, text[-2000:]
         return "Start Seaweed S3 API Server" in text
 
-    def _takes_writes(self):
+    def _request(self, method, query=""):
         signed = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"{ACCESS_KEY}:{SECRET_KEY}"]
-        create = [installed_program("curl"), "--silent", "-X", "PUT", *signed, f"{self.endpoint}/{BUCKET}"]
-        subprocess.run(create, capture_output=True, check=True, timeout=START_SECONDS_MAX)
+        command = [
+            installed_program("curl"),
+            "--silent",
+            "-X",
+            method,
+            *signed,
+            f"{self.endpoint}/{BUCKET}{query}",
+        ]
+        return subprocess.run(
+            command, capture_output=True, check=True, timeout=START_SECONDS_MAX, text=True
+        ).stdout
+
+    def _takes_writes(self):
+        self._request("PUT")
         check_conditional_creation(open_store(self.url(f"start-{self._process.pid}")))
         return True
 

@@ -4,10 +4,12 @@ from dataclasses import replace
 
 from etcdpy.backup.archive import Archive
 from etcdpy.backup.catalog import Catalog
+from etcdpy.metrics import exposition
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.simulation.backups import SimBackups
 from etcdpy.testing.simulation.simulator import Simulator
 from tests.server.three_members import disk
+from tests.support.scrape import parse
 
 SETTINGS = {
     "heartbeat_interval_ms": 200,
@@ -22,12 +24,12 @@ SETTINGS = {
 class ArchivedCluster:
     """`acknowledged` has the time and the revision of each put. Clusters of one size have the same id."""
 
-    def __init__(self, size=3, *, after=None, **settings):
-        self.simulator = simulator = Simulator(1, size)
+    def __init__(self, size=3, *, after=None, seed=1, **settings):
+        self.simulator = simulator = Simulator(seed, size)
         self.clock, self.network = simulator.clock, simulator.network
         self.network.make_reliable()
         simulator.world.delayed_share = 0.0
-        self.backups = SimBackups(simulator.world, 1)
+        self.backups = SimBackups(simulator.world, seed)
         if after is not None:
             self.backups.store.contents = after.backups.store.contents
             self.clock.now = after.clock.now + 1000
@@ -70,6 +72,11 @@ class ArchivedCluster:
 
     def archiver(self, machine):
         return self.backups.archivers[machine.id]
+
+    def metric(self, name):
+        """Return the values of `etcdpy_backup_NAME` on the running members."""
+        texts = [exposition(self.archiver(machine).families()) for machine in self.running()]
+        return [parse(text).value(f"etcdpy_backup_{name}") for text in texts]
 
     def uploaders(self):
         return [machine for machine in self.running() if self.archiver(machine).is_uploader]

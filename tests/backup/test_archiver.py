@@ -7,7 +7,6 @@ import pytest
 
 from etcdpy.backup.archiver.environment import Limits
 from etcdpy.backup.errors import NotRestorableError, StoreError
-from etcdpy.metrics import exposition
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from etcdpy.testing.simulation.machine import EPOCH_S, Process
@@ -15,7 +14,6 @@ from etcdpy.wal.log import HELD_SEGMENTS_MAX
 from etcdpy.wal.segment import list_segments
 from tests.backup.simulated import ArchivedCluster
 from tests.support.groups import sized
-from tests.support.scrape import parse
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 
@@ -238,7 +236,7 @@ def test_a_new_cluster_with_the_same_id_gets_its_own_timeline(seconds):
     old.write(4.0)
     old.settle()
     files = dict(old.backups.store.contents)
-    new = ArchivedCluster(after=old).start()
+    new = ArchivedCluster(after=old, seed=2).start()
     new.set_down(True)  # until its log is shorter or longer than the old one
     new.write(seconds)
     new.set_down(False)
@@ -279,7 +277,7 @@ def test_a_copy_that_cannot_compare_its_log_does_not_continue_the_timeline_of_it
     original.settle()
     files = dict(original.backups.store.contents)
 
-    copy = ArchivedCluster(1, after=original, snapshot_count=20)
+    copy = ArchivedCluster(1, after=original, seed=2, snapshot_count=20)
     copy.backups.failing = 1.0
     copy.start().write(15.0, value=bytes(1000), pause_s=0.1)
     copy.archiver(copy.machines[0]).backlog.notes.place = place
@@ -343,6 +341,39 @@ def test_a_clock_that_jumps_ahead_prunes_nothing_and_is_reported(clock_error_s):
     assert report.failures > failures
 
 
+@pytest.mark.parametrize(
+    ("ahead_writes", "restarts", "later_writes"),
+    [(1, False, 10), (30, False, 10), (1, False, 0), (1, True, 10)],
+)
+def test_a_time_at_which_the_clock_was_ahead_is_not_certain(
+    clock_error_s, ahead_writes, restarts, later_writes
+):
+    def warnings(at):
+        return "".join(cluster.timeline().choose(time_ns=int((EPOCH_S + at) * 1e9)).time_warnings())
+
+    cluster = ArchivedCluster(1).start()
+    cluster.run_for(40.0)
+    cluster.write(3.0, pause_s=1.0)
+    clock_error_s[0] = 30
+    cluster.write(ahead_writes, pause_s=1.0)
+    while_ahead = cluster.acknowledged[3][0] + 0.1
+    cluster.settle()
+    if restarts:
+        cluster.machines[0].crash()
+    clock_error_s[0] = 0
+    if restarts:
+        cluster.start()
+    cluster.write(later_writes, pause_s=1.0)
+    soon_after = cluster.clock.now
+    cluster.run_for(35.0)
+    cluster.write(3.0, pause_s=1.0)
+    cluster.settle()
+    assert "is not certain" in warnings(while_ahead)
+    assert "is not certain" in warnings(soon_after)
+    assert warnings(cluster.acknowledged[-2][0] + 0.1) == ""
+    assert restarts or warnings(cluster.acknowledged[0][0] + 0.1) == ""
+
+
 def test_a_member_that_starts_with_a_clock_that_is_ahead_keeps_the_archive(clock_error_s):
     cluster = ArchivedCluster(1, backup_retention_s=7 * 24 * 3600.0).start()
     (machine,) = cluster.machines
@@ -360,18 +391,14 @@ def test_pruning_that_keeps_failing_is_counted_until_it_succeeds():
         if operation == "delete":
             raise StoreError("access denied")
 
-    def failures():
-        text = exposition(cluster.archiver(machine).families())
-        return parse(text).value("etcdpy_backup_pruning_failures")
-
     cluster = ArchivedCluster(1, backup_interval_s=0.5, backup_retention_s=6.0).start()
     (machine,) = cluster.machines
     cluster.backups.stores[machine.id].before = refuse_deletions
     cluster.write(20.0, pause_s=1.0)
-    assert failures() >= 3
+    assert cluster.metric("pruning_failures")[0] >= 3
     cluster.backups.stores[machine.id].before = None
     cluster.run_for(3.0)
-    assert failures() == 0
+    assert cluster.metric("pruning_failures") == [0]
 
 
 def test_a_base_from_a_clock_that_is_behind_is_not_chosen_for_earlier_times(clock_error_s):

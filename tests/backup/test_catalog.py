@@ -8,6 +8,7 @@ from etcdpy.backup import catalog as catalog_module
 from etcdpy.backup import names
 from etcdpy.backup.archive import Archive
 from etcdpy.backup.catalog import Catalog, time_text
+from etcdpy.backup.documents import encode_document
 from etcdpy.backup.errors import DamagedError, MissingError, NotRestorableError, StoreError
 from etcdpy.backup.format import Gap, Mark
 from etcdpy.backup.memory_store import MemoryStore
@@ -269,3 +270,14 @@ def test_segments_that_a_slow_member_uploads_again_after_pruning_damage_nothing(
     catalog = history.catalog()
     catalog.check_headers()
     assert (catalog.problems, ranges(catalog)) == ({}, [(30, 45)])
+
+
+def test_equal_times_of_release_0_1_show_that_its_clock_went_back():
+    history = History()
+    history.base(5)
+    history.segment(6, 6, [Mark(6, 6, 500 * SECOND)])
+    header = history.segment(7, 9)
+    old = replace(header, uncertain_times=())
+    data = history.store.contents[header.name]
+    history.store.contents[header.name] = encode_document(old) + data.partition(b"\n")[2]
+    assert "is not certain" in "".join(history.catalog().choose(time_ns=8 * SECOND).time_warnings())

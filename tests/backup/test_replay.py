@@ -277,6 +277,8 @@ def test_forms_of_a_time(text):
 
 def test_a_time_has_nanoseconds_and_a_zone():
     assert parse_time("1970-01-01T00:00:01.12345678Z") == 1_123_456_780
-    for text in ("2023-11-14T22:13:20", "2023-11-14", "yesterday", "", "1700000000"):
+    for text in ("2023-11-14T22:13:20", "2023-11-14", "yesterday", "", "1700000000", "2023-11-14T14.30Z"):
         with pytest.raises(SettingError, match="such as 2026"):
             parse_time(text)
+    with pytest.raises(SettingError, match="only seconds may have a fraction"):
+        parse_time("2023-11-14 14:30,5Z")

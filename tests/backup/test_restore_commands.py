@@ -1,6 +1,7 @@
 """`etcdpyutl backup list`, `verify`, `restore` and `export` on intact, damaged and ambiguous archives."""
 
 import json
+import os
 import shlex
 import stat
 import subprocess
@@ -23,6 +24,7 @@ from etcdpy.utl.main import main
 from etcdpy.v2.extension import store_of
 from tests.backup.drill import backup_json, run_utl
 from tests.backup.recording import TIMELINE, Content
+from tests.backup.test_archive_files import with_checksum
 from tests.support.client import Client
 from tests.support.programs import clean_environment, reference_program
 from tests.support.server import Server
@@ -89,6 +91,63 @@ def test_list_and_verify(url, points):
     (checked,) = backup_json("verify", url)["timelines"]
     assert checked["replayed_entries"] == last.index - points["start"].mark.index
     assert (checked["bases"], checked["bases_equal_to_replay"], checked["problems"]) == (3, 2, [])
+
+
+def test_list_checks_sizes_also_in_a_long_log(url, points, monkeypatch):
+    monkeypatch.setattr("etcdpy.backup.catalog.CHECKED_LOCAL_MAX", 0)
+    base_files()[0].unlink()
+    os.truncate(segment := segment_after(points["auth"]), segment.stat().st_size - 1)
+    (timeline,) = backup_json("list", url)["timelines"]
+    assert [(one["first_index"], one["last_index"]) for one in timeline["spans"]] == [
+        (points["compacted"].mark.index, points["auth"].mark.index)
+    ]
+    for form in ("simple", "table"):
+        output = run_utl("backup", "list", url, "-w", form).output
+        assert ("is missing" in output, "is truncated" in output) == (True, True)
+
+
+def test_an_oversized_segment_is_not_read_to_its_end(url, points):
+    os.truncate(max(Path("archive", TIMELINE, "log").iterdir()), 1 << 40)
+    assert "it is longer than it was written" in refused("verify", url)
+    revision = points["leases"].mark.revision
+    assert backup_json("restore", url, f"--revision={revision}", "--data-dir=new")["revision"] == revision
+
+
+def rewrite(path, change):
+    """Change the document at the start of a file, and correct its checksum."""
+    line, _, body = path.read_bytes().partition(b"\n")
+    change(fields := json.loads(line))
+    path.write_bytes(json.dumps(with_checksum(fields)).encode() + b"\n" + body)
+
+
+@pytest.mark.parametrize(
+    ("folder", "change", "problem"),
+    [
+        ("log", lambda fields: fields.update(size=8 << 30), "declares more than"),
+        ("log", lambda fields: fields.update(entries_bytes=8 << 30), "declares more than"),
+        ("log", lambda fields: fields["marks"][0].__setitem__(2, 10**30), "negative or too large"),
+        ("base", lambda fields: fields.update(time_ns=-(10**30)), "negative or too large"),
+        ("base", lambda fields: fields["snapshot"].update(size=1 << 63), "is truncated"),
+        ("base", lambda fields: fields["snapshot"].update(content_bytes=1 << 60), "no space left for the"),
+    ],
+)
+def test_absurd_numbers_are_named(url, folder, change, problem):
+    rewrite(max(Path("archive", TIMELINE, folder).iterdir()), change)
+    assert problem in refused("verify", url)
+    assert run_utl("backup", "list", url).code == 0
+
+
+def test_text_from_an_archive_is_escaped(recording, points, tmp_path):
+    text = "\x1b[2J\nThe archive is intact."
+    url = recording.write(tmp_path / "archive", gap=Gap(points["compacted"].mark.index, text))
+    rewrite(
+        Path("archive", names.timeline_name(TIMELINE)), lambda fields: fields.update(reason=text, parent=text)
+    )
+    rewrite(max(Path("archive", TIMELINE, "log").iterdir()), lambda fields: fields.update(recipients=[text]))
+    for command in (["list"], ["list", "-w", "table"], ["verify"], ["restore", "--data-dir=new"]):
+        done = run_utl("backup", *command, url)
+        shown = done.output + done.errors
+        assert (r"\x1b[2J\n" in shown, "\x1b" in shown, "\nThe archive is" in shown) == (True, False, False)
 
 
 def test_the_newest_state_starts_as_a_new_cluster_above_all_revisions(url, recording, candidate, tmp_path):

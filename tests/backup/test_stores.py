@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from etcdpy import fsync
+from etcdpy.backup import names
 from etcdpy.backup.catalog import Catalog
 from etcdpy.backup.encryption import Identities, Recipients, generate_identity
 from etcdpy.backup.errors import MissingError, SettingError, StoreError
@@ -63,6 +64,7 @@ def test_files_are_created_once_read_listed_and_deleted(store):
     assert store.read("u/empty", 0, 100) == b""
     assert sorted(store.folders()) == ["t", "u"]
     assert (sorted(store.files("t/log")), list(store.files("t/log", "2"))) == (["1", "2", "3"], ["3"])
+    assert (list(store.sizes("t/log", "2")), list(store.sizes("u"))) == ([("3", 10)], [("empty", 0)])
     store.delete("t/log/2")
     store.delete("t/log/2")
     assert sorted(store.files("t/log")) == ["1", "3"]
@@ -105,6 +107,28 @@ def test_an_encrypted_archive_with_a_base_of_several_parts_is_pruned_under_a_fol
     assert ranges(Catalog(history.archive).choose_timeline()) == [(30, 35)]
     history.archive.read_base(base, pieces.append)
     assert b"".join(pieces) == content
+
+
+@ON_S3
+def test_a_listing_of_several_pages_is_complete(s3):
+    history, count = History(open_store(s3.url("pages"))), 1100
+    history.base(5)
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(history.segment, *[range(6, 6 + count)] * 2))
+    assert sorted(history.archive.segment_indexes(history.id, 50)) == list(range(51, 6 + count))
+    assert read_moment(history.catalog()) == (5, history.entries(6, 5 + count))
+    history.store.delete(names.segment_name(history.id, 1050))
+    assert ranges(history.catalog()) == [(5, 1049)]
+
+
+@ON_S3
+def test_an_aborted_upload_leaves_no_parts(s3):
+    upload = open_store(s3.url("parts")).upload("t/base/1")
+    for _ in range(6):
+        upload.write(bytes(PART_BYTES // 2))
+    assert "parts/t/base/1" in s3.unfinished_uploads()
+    upload.abort()
+    assert "parts/t/base/1" not in s3.unfinished_uploads()
 
 
 @ON_S3

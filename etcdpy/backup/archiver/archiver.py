@@ -14,25 +14,30 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+from etcdpy.backup import names
+from etcdpy.backup.archiver.audit import Audit
 from etcdpy.backup.archiver.backlog import Backlog, NotReady
 from etcdpy.backup.archiver.bases import Bases
-from etcdpy.backup.archiver.entries import without_logins
+from etcdpy.backup.archiver.entries import last_account_change, without_logins
 from etcdpy.backup.archiver.notes import Place
 from etcdpy.backup.archiver.report import Report
 from etcdpy.backup.archiver.survey import End, Survey, look
 from etcdpy.backup.archiver.tasks import Guard, Task, in_thread
 from etcdpy.backup.archiver.timelines import Timelines
 from etcdpy.backup.archiver.upkeep import Upkeep
-from etcdpy.backup.errors import BackupError
-from etcdpy.backup.format import Gap
+from etcdpy.backup.archiver.wall_clock import WallClock
+from etcdpy.backup.errors import BackupError, DamagedError
+from etcdpy.backup.format import Damage, Gap
 from etcdpy.wal import EntryUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from etcdpy.backup.archiver.environment import Environment
-    from etcdpy.backup.format import BaseManifest, SegmentHeader, Timeline
+    from etcdpy.backup.archiver.upkeep import BaseCallback
+    from etcdpy.backup.format import BaseManifest, Mark, Period, SegmentHeader, Timeline
     from etcdpy.metrics import Family
+    from etcdpy.raft.messages import Entry
 
 # Times in intervals. The age of a change at which a member takes over: a new leader, whose predecessor may
 # have been the uploader; any other leader; the other members in the order of their ids.
@@ -45,8 +50,6 @@ LIST_EVERY = 12
 PATIENCE = 2
 # A member also takes over when its backlog has this share of its memory, because the disk is slower.
 TAKEOVER_SHARE = 0.75
-# How often all timelines are compared, also in an idle cluster, whose archive may have been removed.
-SEARCH_S = 3600.0
 # After a longer pause of the process, the marks are approximate until it has caught up.
 PAUSE_S = 1.0
 # A member that is cut off or lags sees nothing to archive. So it checks this often, with a linearizable read,
@@ -68,17 +71,23 @@ class Archiver:
         self._member = member = environment.member
         self.backlog = Backlog(environment)
         self.report = Report(environment)
-        self._timelines = Timelines(environment, self.backlog)
+        self._timelines = Timelines(environment, self.backlog, self.report)
         self._bases = Bases(environment, self.backlog)
         self._guard = Guard(self._give_up)
-        self._upkeep = Upkeep(environment, self._bases, self.report, self._guard, self._base_made)
+        retention_s = self.backlog.notes.settings.retention_s
+        self._upkeep = Upkeep(
+            environment, self._bases, retention_s, self.report, self._guard, self._base_made
+        )
+        self._audit = Audit(environment, self.report, self._guard)
+        self._wall_clock = WallClock(environment.platform)
+        self._claims_task = Task(member, self._guard)
         self._task = Task(member, self._guard)
         self.survey: Survey | None = None
         self.is_uploader = False
         self._has_begun = self._is_new_leader = self._is_confirming = False
         self._leader_found_at: float | None = None
         self._started_at = self._ticked_at = self._advanced_at = self._confirmed_at = member.clock()
-        self._retry_at = self._search_at = self._list_at = self._uploaded_at = -math.inf
+        self._retry_at = self._search_at = self._list_at = self._listed_at = self._uploaded_at = -math.inf
         self._looked_bytes = 0
         self._lacking: tuple[int, float] | None = None  # the end that it cannot continue, and since when
         self._finishing: tuple[int, Callable[[], None]] | None = None
@@ -95,17 +104,40 @@ class Archiver:
         self._guard.run(partial(self._tick, now))
         if self._guard.error is not None:
             self.report.gave_up(self._guard.error)
+            self._upkeep.refuse_requests(
+                BackupError("the backup has failed; restart this member to continue it")
+            )
 
     def _tick(self, now: float) -> None:
         self._watch_leader(now)
+        if self._wall_clock.tick():
+            self._member.background.publishing.propose(lambda _: None)  # so that a segment records it
         self.backlog.tick()
         self._maybe_begin()
-        self.report.tick(self.unarchived_age_s)
+        self.report.tick(self.unarchived_age_s, lacks_recipient=self.lacks_recipient)
         if self._has_begun and not self._task.is_running and now >= max(self._retry_at, self._due_at()):
             self._task.start(self._run_round())
-        if self.survey is not None and self.is_uploader and self._finishing is None:
-            self._upkeep.tick(self.survey, self.backlog.last_index)
+        if now >= self._timelines.release_at and not self._claims_task.is_running:
+            self._claims_task.start(self._timelines.release_claims())
+        if self.survey is not None and self._finishing is None:
+            self._audit.tick(self.survey)
+            if self.is_uploader:
+                self._upkeep.tick(self.survey, self.backlog.last_index, self._audit.damage)
         self._maybe_end_finishing()
+
+    def make_base(self, done: BaseCallback) -> None:
+        """Store a base with all acknowledged writes. `done` receives it, or the first error."""
+        self._upkeep.request(done)
+        self._retry_at = self._list_at = -math.inf
+
+    @property
+    def lacks_recipient(self) -> bool:
+        """Whether this member has no recipient, although the archive is encrypted."""
+        if self._environment.archive.recipients:
+            return False
+        is_declined = "backup-recipient" in self._member.config.declined
+        is_refused = self.survey is not None and self.survey.is_encrypted
+        return is_refused or (self._timelines.has_seen_encryption and not is_declined)
 
     def finish(self, done: Callable[[], None]) -> None:
         """Upload all changes so far. Call `done` after that or after a failure, not while it hangs."""
@@ -120,9 +152,9 @@ class Archiver:
             self._task.start(self._run_round())
         self._maybe_end_finishing()
 
-    def close(self) -> None:
-        """Cancel the base that is being written, if there is one."""
-        self._bases.close()
+    def close(self, done: Callable[[], None] = lambda: None) -> None:
+        """Cancel the base that is being written, if there is one. Call `done` when its parts are removed."""
+        self._bases.close(done)
 
     def _give_up(self, error: Exception) -> None:
         """Stop archiving on this member after an unexpected exception. The other members continue."""
@@ -137,7 +169,7 @@ class Archiver:
     def unarchived_age_s(self) -> float:
         """The age of the oldest change that cannot be restored. Without a base, none can."""
         now, since = self._member.clock(), self.backlog.oldest_change()
-        since = now if since is None else since
+        since = min(now if since is None else since, self._audit.damaged_at)
         if self.survey is None or self.survey.base is None:
             since = min(since, self._started_at)
         if now - self._confirmed_at > UNCONFIRMED_S_MAX or self._guard.error is not None:
@@ -148,12 +180,18 @@ class Archiver:
         """Yield the metrics."""
         self._guard.run(self.backlog.add_applied)
         survey, index, revision, base_ns = self.survey, 0, 0, 0
-        if survey is not None and survey.base is not None:
+        is_damaged = self._audit.damage is not None
+        if survey is not None and survey.base is not None and not is_damaged:
             index, revision, base_ns = survey.end.index, survey.end.revision, survey.base.time_ns
             if self.backlog.oldest_change() is None:
                 index = self.backlog.last_index
         return self.report.families(
-            self.unarchived_age_s, index, revision, base_ns, is_uploader=self.is_uploader
+            self.unarchived_age_s,
+            index,
+            revision,
+            base_ns,
+            is_uploader=self.is_uploader,
+            is_damaged=is_damaged,
         )
 
     # When to act.
@@ -163,8 +201,22 @@ class Archiver:
         backlog, limits, survey = self.backlog, self._environment.limits, self.survey
         if survey is None or backlog.added_bytes - self._looked_bytes >= limits.segment_bytes:
             return -math.inf
-        due_at = min(self._upload_at(), self._search_at)
+        due_at = min(self._upload_at(), self._search_at, self._base_at())
         return due_at if survey.base is not None else min(due_at, self._list_at)
+
+    def _base_at(self) -> float:
+        """Return when this member lists the archive for a base that was requested or that repairs it.
+
+        All members may find a damage at once. The uploader repairs it in `tick`, and the others take turns.
+        """
+        if self._upkeep.is_making_base:
+            return math.inf
+        if self._upkeep.has_requests:
+            return -math.inf
+        member = self._member
+        rank = sum(one.id < member.member_id for one in member.state.membership.members)
+        patience_s = PATIENCE * self._environment.interval_s
+        return max(self._audit.damaged_at + (rank + 1) * patience_s, self._listed_at + patience_s)
 
     def _upload_at(self) -> float:
         """Return when this member uploads the changes that it does not know to be archived."""
@@ -249,6 +301,7 @@ class Archiver:
             has_failed = not self._upkeep.is_making_base
             if isinstance(error, BackupError):
                 self.report.failed("upload changes", error)
+                self._upkeep.refuse_requests(error)
         else:
             self.report.succeeded("upload changes")
         self._maybe_end_finishing(has_failed=has_failed)
@@ -257,7 +310,8 @@ class Archiver:
         clock, backlog = self._member.clock, self.backlog
         self._looked_bytes = backlog.added_bytes
         takes_over = not self.is_uploader and clock() >= self._upload_at()
-        lists = clock() >= self._list_at
+        needs_base = clock() >= self._base_at()
+        lists = needs_base or clock() >= self._list_at
         survey = await self._look(lists=lists)
         if takes_over and not lists and clock() >= self._upload_at():
             survey = await self._look(lists=True)  # the uploader may be behind a gap
@@ -267,10 +321,15 @@ class Archiver:
         self.is_uploader |= is_due or (survey.base is None and is_late)
         if self.is_uploader and survey.is_encrypted and not self._environment.archive.recipients:
             self.is_uploader = False
-            raise BackupError("the archive is encrypted: set --backup-recipient, or use another --backup-url")
+            self._environment.check_encryption(survey)
         await self._timelines.probe()
+        damage = self._audit.damage
         if self.is_uploader and survey.base is None:
-            self._upkeep.tick(survey, backlog.last_index)
+            self._upkeep.tick(survey, backlog.last_index, damage)
+        if needs_base:
+            self._upkeep.serve_requests(survey, damage)
+            if damage is not None:
+                self._upkeep.repair(survey, damage)
         if is_due:
             last_index, self._uploaded_at = backlog.last_index, clock()
             try:
@@ -284,7 +343,7 @@ class Archiver:
         """Find out what the other members have written, and whether the timeline is still this history."""
         environment, now, before = self._environment, self._member.clock(), self.survey
         found = None
-        if before is not None and now < self._search_at:
+        if before is not None:
             found = await in_thread(
                 environment.worker, partial(look, environment.archive, before, lists=lists)
             )
@@ -293,20 +352,22 @@ class Archiver:
             if found is None:
                 self.report.lost_timeline(before.timeline)
                 self._leave_timeline()
-        if found is None:
+        if found is None or now >= self._search_at:
             found, lists = await self._timelines.find(self.survey, self._bases.copied_end), True
-            self._search_at = now + SEARCH_S
+            self._search_at = now + environment.limits.check_s
         if self.survey is not None and self.survey is not before and self.survey.timeline == found.timeline:
             found = replace(found, base=self.survey.base)  # this member has made it meanwhile
         self._accept(found)
         assert self.survey is not None, "a timeline was accepted"
         if lists:
+            self._listed_at = now
             self._list_at = now + environment.interval_s * (LIST_EVERY if self.survey.base else RETRY)
         return self.survey
 
     def _leave_timeline(self) -> None:
         self.survey, self.is_uploader, self._started_at = None, False, self._member.clock()
         self._bases.drop_copy()
+        self._audit.reset()
 
     def _accept(self, found: Survey, *, is_own_work: bool = False) -> None:
         """Record the new state of the timeline. If another member has extended it, that one uploads now."""
@@ -314,22 +375,30 @@ class Archiver:
         if before is None or before.timeline != timeline:
             self.is_uploader = timeline == self._timelines.created
             self._advanced_at = now
+            self._audit.reset()
             self.report.found_timeline(found, is_new=self.is_uploader)
         else:
             end = max(before.end, found.end, key=lambda one: one.index)
             found = replace(found, end=end)
             if end.index > before.end.index and not is_own_work:
                 self.is_uploader, self._is_new_leader, self._advanced_at = False, False, now
+        notes, base_index = self.backlog.notes, 0 if found.base is None else found.base.index
+        if notes.place and notes.place.is_in(timeline) and base_index < notes.base_index and not is_own_work:
+            name = names.manifest_name(timeline.id, notes.base_index)
+            self._audit.add(Damage(name, "is missing or damaged", max(found.end.index, notes.base_index)))
         if found.base is not None or not self.is_uploader:
             self._bases.drop_copy()
         if found.end.header is not None and (before is None or before.end != found.end):
             self._upkeep.segment_added(found.end.header)
             self.report.compare_clocks(found.end.header)
         self.survey = found
+        self._audit.base_found(found)
+        if found.base is not None:
+            self.report.base_seen(found.base)
         if found.end.index != self.backlog.archived_index:
             self.backlog.archived_to(found.end.index)
-        self.backlog.notes.place = Place(timeline.id, timeline.created_ns, found.end.index)
-        self.backlog.notes.save()
+        notes.place, notes.base_index = Place(timeline.id, timeline.created_ns, found.end.index), base_index
+        notes.save()
 
     async def _upload(self) -> None:
         """Upload the next segment."""
@@ -343,22 +412,9 @@ class Archiver:
             self._close_gap(before, str(error))
             raise NotReady from error
 
-        def write() -> SegmentHeader:
-            environment.check_room(environment.limits.segment_bytes)
-            # An entry raises the revision by one at most, and a login does not.
-            has_only_writes = marks[-1].revision - before.end.revision == len(entries)
-            return environment.archive.write_segment(
-                before.timeline.id,
-                entries if has_only_writes else without_logins(entries),
-                revision_before=before.end.revision,
-                marks=marks,
-                previous=before.end.header,
-                release=environment.release,
-                lease_ttl_min_s=self._member.config.lease_ttl_min_s,
-                anchor=before.end.anchor,
-            )
-
-        header = await in_thread(environment.worker, write)
+        periods = self._wall_clock.uncertain_times
+        job = partial(_write_segment, environment, before, entries, marks, periods)
+        header, damage = await in_thread(environment.worker, job)
         end = End.of_segment(header)
         if not await self._timelines.is_own(Survey(before.timeline, end), before):
             self.report.lost_timeline(before.timeline)
@@ -369,6 +425,8 @@ class Archiver:
             mark.time_ns for mark in (*marks, *(before.end.header.marks if before.end.header else ()))
         )
         self._accept(replace(self.survey or before, end=end), is_own_work=is_own_work)
+        if damage is not None:
+            self._audit.add(damage)
 
     def _close_gap(self, survey: Survey, reason: str) -> None:
         """Start a base behind the entries that this member lacks, unless another one uploads them."""
@@ -384,7 +442,39 @@ class Archiver:
     def _base_made(self, timeline: Timeline, base: BaseManifest, gap: Gap | None) -> None:
         survey, self.backlog.needed_from = self.survey, 0
         if survey is not None and survey.timeline == timeline:
-            self._accept(
-                Survey(timeline, survey.end if gap is None else End.of_base(base), base), is_own_work=True
-            )
+            end = survey.end if gap is None else End.of_base(base)
+            self._accept(Survey(timeline, end, base), is_own_work=True)
         self._maybe_end_finishing()
+
+
+def _write_segment(
+    environment: Environment,
+    survey: Survey,
+    entries: list[Entry],
+    marks: list[Mark],
+    periods: Iterable[Period],
+) -> tuple[SegmentHeader, Damage | None]:
+    """Store entries behind the end of a timeline, and read the file back. This blocks."""
+    archive, previous = environment.archive, survey.end.header
+    environment.check_room(environment.limits.segment_bytes)
+    accounts_index = None if previous is None else previous.accounts_index
+    # An entry raises the revision by one at most, and neither a login nor a change of users does.
+    if marks[-1].revision - survey.end.revision != len(entries):
+        entries, accounts_index = without_logins(entries), last_account_change(entries) or accounts_index
+    header = archive.write_segment(
+        survey.timeline.id,
+        entries,
+        revision_before=survey.end.revision,
+        marks=marks,
+        previous=previous,
+        release=environment.release,
+        lease_ttl_min_s=environment.member.config.lease_ttl_min_s,
+        anchor=survey.end.anchor,
+        uncertain_times=periods,
+        accounts_index=survey.end.index if accounts_index is None else accounts_index,
+    )
+    try:
+        archive.check_segment(header.timeline, header.first_index)
+    except DamagedError as error:
+        return header, Damage(error.name, error.problem, header.last_index)
+    return header, None

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     from etcdpy.backup.archiver.backlog import Backlog
     from etcdpy.backup.archiver.environment import BaseReader, Environment
     from etcdpy.backup.archiver.survey import Survey
-    from etcdpy.backup.format import BaseManifest, Gap
+    from etcdpy.backup.format import BaseManifest, Damage, Gap
+    from etcdpy.server.proposals import Result
 
 # One step reads so much, and one job of a thread stores so many steps.
 STEP_BYTES = 64 << 10
@@ -120,9 +121,19 @@ class Bases:
     def drop_copy(self) -> None:
         self._copy = None
 
-    async def make(self, survey: Survey, gap: Gap | None) -> BaseManifest:
-        """Store the copy if the timeline begins with it, otherwise the present state. Raises BackupError."""
+    async def make(
+        self, survey: Survey, gap: Gap | None, damage: Damage | None, *, is_fresh: bool
+    ) -> BaseManifest:
+        """Store the copy if the timeline begins with it, otherwise the present state. Raises BackupError.
+
+        Args:
+            is_fresh: store a state with all acknowledged writes, under an index that no base has yet.
+        """
         environment, timeline = self._environment, survey.timeline
+        if is_fresh:
+            self.drop_copy()
+            await Callback(self._commit_entry)
+            await Callback(self._next_step)  # the batch with that entry is still being applied
         if self._copy is not None and gap is None and self._copy[2].index == timeline.start_index:
             reader: BaseReader = _Copy(*self._copy[:2])
             state = self._copy[2]
@@ -131,7 +142,9 @@ class Bases:
             # With an earlier time, from a clock that is behind, it would be chosen for earlier moments.
             state = replace(state, time_ns=max(state.time_ns, survey.newest_time_ns))
         upload_id = names.random_id(environment.platform.randrange(1 << 64))
-        begin = partial(environment.archive.begin_base, timeline, replace(state, gap=gap), upload_id)
+        begin = partial(
+            environment.archive.begin_base, timeline, replace(state, gap=gap, damage=damage), upload_id
+        )
         self._upload = upload = _Upload(begin, environment.check_room)
         try:
             while piece := await self._read(reader):
@@ -144,11 +157,20 @@ class Bases:
         self.close()
         return manifest
 
-    def close(self) -> None:
-        """Remove the parts of an unfinished upload, without waiting for that."""
+    def close(self, done: Callable[[], None] = lambda: None) -> None:
+        """Remove the parts of an unfinished upload, and then call `done`."""
         upload, self._upload = self._upload, None
-        if upload is not None:
-            self._environment.worker.run(upload.close, lambda _result, _error: None)
+        if upload is None:
+            done()
+        else:
+            self._environment.worker.run(upload.close, lambda _result, _error: done())
+
+    def _commit_entry(self, done: Callable[[None, Exception | None], None]) -> None:
+        def applied(result: Result) -> None:
+            problem = result.error and BackupError(f"cannot make a base without a quorum: {result.error}")
+            done(None, problem)
+
+        self._environment.member.background.publishing.propose(applied)
 
     async def _open(self) -> tuple[BaseReader, BaseState]:
         environment, backlog = self._environment, self._backlog

@@ -33,14 +33,21 @@ def without_logins(entries: Sequence[Entry]) -> list[Entry]:
     ]
 
 
+def last_account_change(entries: Sequence[Entry]) -> int | None:
+    """Return the index of the last entry that may change users or roles; None if there is none."""
+    for entry in reversed(entries):
+        if (
+            entry.data
+            and not entry.type
+            and _kind(entry.data).startswith("auth_")
+            and not has_no_effect(entry)
+        ):
+            return entry.index
+    return None
+
+
 def is_login(entry: Entry) -> bool:
-    if entry.type or not entry.data:
-        return False
-    try:
-        parts = split_request(entry.data) or decode_entry(entry.data)
-    except DecodeError:
-        return False
-    return parts is not None and parts[0] == _LOGIN
+    return not entry.type and bool(entry.data) and _kind(entry.data) == _LOGIN
 
 
 def has_no_effect(entry: Entry) -> bool:
@@ -55,3 +62,11 @@ def has_no_effect(entry: Entry) -> bool:
         decoded = decode_entry(entry.data)
         return decoded is not None and decoded[1].action == AlarmRequest.GET
     return parts is not None and parts[0] in _READING_KINDS
+
+
+def _kind(data: bytes) -> str:
+    try:
+        parts = split_request(data) or decode_entry(data)
+    except DecodeError:
+        return ""
+    return "" if parts is None else parts[0]

@@ -11,12 +11,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from etcdpy.backend import Bucket
 from etcdpy.backup.format import Mark
+from etcdpy.server.backup_settings import PLACE_KEY, SETTINGS_KEY, Origin, Settings
 
 if TYPE_CHECKING:
     from etcdpy.backup.format import Timeline
     from etcdpy.server.member import Member
 
-_PLACE_KEY = b"backup_place"
+_BASE_KEY = b"backup_base"
 _MARK_PREFIX, _MARKS_END = b"backup_mark/", b"backup_mark0"
 _PLACE = Struct(">16sqQ")
 _MARK = Struct(">QQq?")
@@ -30,17 +31,22 @@ class Place(NamedTuple):
     archived_index: int
 
     def is_in(self, timeline: Timeline) -> bool:
-        """Return whether this is that timeline. Its id alone is used again if the archive is deleted."""
+        """Return whether this is that timeline. Release 0.1 uses an id again if the archive is deleted."""
         return (self.timeline_id, self.created_ns) == (timeline.id, timeline.created_ns)
 
 
 class Notes:
-    """Change `place` and `marks`, which ascend; `save` then writes the difference."""
+    """Change the attributes; `save` then writes the difference.
+
+    Attributes:
+        base_index: of the newest base that was seen in the timeline of `place`; 0 if none.
+        marks: in ascending order.
+    """
 
     def __init__(self, member: Member) -> None:
         self._member = member
         self._backend = backend = member.state.backend
-        stored = backend.get(Bucket.IDENTITY, _PLACE_KEY) or b""
+        stored = backend.get(Bucket.IDENTITY, PLACE_KEY) or b""
         self.place: Place | None = None
         if len(stored) == _PLACE.size:
             name, created_ns, index = _PLACE.unpack(stored)
@@ -48,6 +54,12 @@ class Notes:
         rows = backend.items(Bucket.IDENTITY, _MARK_PREFIX, _MARKS_END)
         self.marks = [Mark(*_MARK.unpack(value)) for _, value in rows if len(value) == _MARK.size]
         self._saved_place, self._saved_marks = self.place, list(self.marks)
+        self.base_index = self._saved_base_index = int.from_bytes(
+            backend.get(Bucket.IDENTITY, _BASE_KEY) or b""
+        )
+        self.origin = Origin.read(backend)
+        self._saved_settings = Settings.read(backend)
+        self.settings = self._saved_settings.updated(member.config)
 
     def save(self) -> None:
         state = self._member.state
@@ -56,9 +68,16 @@ class Notes:
             return
         if backend is not self._backend:  # a snapshot from the leader has no notes
             self._backend, self._saved_place, self._saved_marks = backend, None, []
+            self._saved_settings, self._saved_base_index = Settings(), 0
+        if self.base_index != self._saved_base_index:
+            self._saved_base_index = self.base_index
+            backend.put(Bucket.IDENTITY, _BASE_KEY, self.base_index.to_bytes(8))
+        if self.settings != self._saved_settings:
+            self._saved_settings = self.settings
+            backend.put(Bucket.IDENTITY, SETTINGS_KEY, self.settings.encode())
         if self.place is not None and self.place != self._saved_place:
             name, created_ns, index = self._saved_place = self.place
-            backend.put(Bucket.IDENTITY, _PLACE_KEY, _PLACE.pack(name.encode(), created_ns, index))
+            backend.put(Bucket.IDENTITY, PLACE_KEY, _PLACE.pack(name.encode(), created_ns, index))
         if self.marks != self._saved_marks:
             saved, wanted = set(self._saved_marks), set(self.marks)
             for mark in sorted(saved - wanted):

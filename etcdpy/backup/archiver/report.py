@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
+from etcdpy.backup.archiver.timelines import LOST
 from etcdpy.backup.errors import BackupError
 from etcdpy.durations import duration_text
 from etcdpy.server.report.metric_names import single
@@ -15,7 +16,7 @@ if TYPE_CHECKING:
 
     from etcdpy.backup.archiver.environment import Environment
     from etcdpy.backup.archiver.survey import Survey
-    from etcdpy.backup.format import BaseManifest, Gap, SegmentHeader, Timeline
+    from etcdpy.backup.format import BaseManifest, Damage, Gap, SegmentHeader, Timeline
     from etcdpy.metrics import Family
 
 # A warning is repeated after this time. It is also the age of a change at which the backup is behind.
@@ -31,11 +32,16 @@ class Report:
         self._environment = environment
         self._log, self._clock = environment.member.log, environment.member.clock
         self.failures = self.gaps = self._gap_ns = 0
+        self.damage_ns = self._checked_ns = self._read_ns = 0
         self._pruning_failures = 0  # since the last success
         self._failing: dict[str, float] = {}  # when each task was last reported
+        self._lacked_recipient = False
         self._behind_at = self._gave_up_at = -math.inf
 
-    def tick(self, age_s: float) -> None:
+    def tick(self, age_s: float, *, lacks_recipient: bool) -> None:
+        if lacks_recipient and not self._lacked_recipient:
+            self._log.warn("the archive has encrypted files, but this member has no --backup-recipient")
+        self._lacked_recipient = lacks_recipient
         limit_s = max(WARNING_S, 3 * self._environment.interval_s)
         if age_s > limit_s and self._clock() - self._behind_at >= WARNING_S:
             self._behind_at = self._clock()
@@ -81,12 +87,48 @@ class Report:
 
     def found_timeline(self, survey: Survey, *, is_new: bool) -> None:
         timeline = survey.timeline
+        if timeline.reason == LOST:  # so that a restart does not end the alert
+            self.damage_ns = max(self.damage_ns, timeline.created_ns)
         if is_new:
             self._log.info("began a timeline of the backup", timeline=timeline.id, reason=timeline.reason)
         else:
             self._log.info("found the timeline of the backup", timeline=timeline.id, index=survey.end.index)
 
+    def checked(self, *, has_read_all: bool) -> None:
+        self.succeeded("check the archive")
+        self._checked_ns = self._environment.platform.unix_ns()
+        if has_read_all:
+            self._read_ns = self._checked_ns
+
+    def damage_found(self, damage: Damage) -> None:
+        self._count_damage()
+        self._log.error("the backup is damaged; a new base follows", file=damage.name, problem=damage.problem)
+
+    def damage_replaced(self, damage: Damage, base: BaseManifest) -> None:
+        self._log.info(
+            "a new base replaces the damaged file of the backup", file=damage.name, revision=base.revision
+        )
+
+    def base_seen(self, base: BaseManifest) -> None:
+        """Remember the damage for which any member has made a base."""
+        if base.damage is not None:
+            self.damage_ns = max(self.damage_ns, base.time_ns)
+
+    def timeline_missing(self, timeline_id: str) -> None:
+        self._count_damage()
+        self._log.error(
+            "the backup that this member has written is missing or unreadable, so its moments cannot be "
+            "restored from this URL; check that the volume is mounted and the URL is right",
+            timeline=timeline_id,
+            url=self._environment.archive.store.url,
+        )
+
+    def _count_damage(self) -> None:
+        self.failures += 1
+        self.damage_ns = self._environment.platform.unix_ns()
+
     def lost_timeline(self, timeline: Timeline) -> None:
+        self._count_damage()
         self._log.warn(
             "the timeline of the backup was removed or damaged, or another cluster has continued it",
             timeline=timeline.id,
@@ -107,13 +149,17 @@ class Report:
             self._log.warn("closed a gap in the backup", after_index=gap.after_index, reason=gap.reason)
 
     def families(
-        self, age_s: float, index: int, revision: int, base_ns: int, *, is_uploader: bool
+        self, age_s: float, index: int, revision: int, base_ns: int, *, is_uploader: bool, is_damaged: bool
     ) -> Iterator[Family]:
         yield single("etcdpy_backup_archived_index", index)
         yield single("etcdpy_backup_archived_revision", revision)
+        yield single("etcdpy_backup_damaged", int(is_damaged))
         yield single("etcdpy_backup_failures_total", self.failures)
         yield single("etcdpy_backup_gaps_total", self.gaps)
         yield single("etcdpy_backup_last_base_timestamp_seconds", base_ns / NS_PER_S)
+        yield single("etcdpy_backup_last_check_timestamp_seconds", self._checked_ns / NS_PER_S)
+        yield single("etcdpy_backup_last_damage_timestamp_seconds", self.damage_ns / NS_PER_S)
+        yield single("etcdpy_backup_last_full_read_timestamp_seconds", self._read_ns / NS_PER_S)
         yield single("etcdpy_backup_last_gap_timestamp_seconds", self._gap_ns / NS_PER_S)
         # Only the uploader prunes, so no other member would ever reset its count.
         yield single("etcdpy_backup_pruning_failures", self._pruning_failures if is_uploader else 0)

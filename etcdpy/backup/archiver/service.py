@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -12,9 +13,11 @@ from etcdpy.backend.volume import volume_of
 from etcdpy.backup.archive import Archive
 from etcdpy.backup.archiver.archiver import Archiver
 from etcdpy.backup.archiver.environment import Environment
+from etcdpy.backup.archiver.rpc import backup_methods
 from etcdpy.backup.encryption import Recipients
 from etcdpy.backup.errors import BackupError, SettingError, StoreError
 from etcdpy.backup.location import parse_url
+from etcdpy.backup.object_store import PROFILE_IGNORED, is_profile_ignored
 from etcdpy.backup.store import open_store
 from etcdpy.config.value_types import ConfigError
 from etcdpy.durations import duration_text
@@ -28,6 +31,7 @@ if TYPE_CHECKING:
 
     from etcdpy.config.settings import Config
     from etcdpy.logs.logger import Logger
+    from etcdpy.rpc.grpc.router import Method
     from etcdpy.server.member import Member
     from etcdpy.server.platform import MemberLoop, Platform
     from etcdpy.server.runtime import Runtime
@@ -36,6 +40,8 @@ T = TypeVar("T")
 
 # How long a member that stops waits for its last upload.
 STOP_S = 2.0
+# How long it then waits for the removal of an unfinished base, if the store has answered.
+ABORT_S = 1.0
 # An archive on a volume of the member leaves this share of it free, but at most 1 GiB. It also leaves room
 # for the next file of the log and a copy of the database.
 FREE_SHARE = 0.25
@@ -45,6 +51,7 @@ class Backup:
     """The continuous backup of one member. Raises ConfigError."""
 
     archiver: Archiver
+    methods: list[Method]
     _member: Member
 
     def __init__(self, config: Config, log: Logger) -> None:
@@ -68,17 +75,20 @@ class Backup:
                 check_room=partial(_check_room, member.config, directory_of(member.config)),
             )
         )
+        self.methods = backup_methods(runtime.api, self.archiver)
 
     async def stop(self) -> None:
         """Upload the last changes before the member stops, if the store takes them soon."""
-        member, finished = self._member, asyncio.Event()
+        member, finished, closed = self._member, asyncio.Event(), asyncio.Event()
         if not member.is_stopped:
             self.archiver.finish(finished.set)
             try:
                 await asyncio.wait_for(finished.wait(), STOP_S)
             except TimeoutError:
                 member.log.warn("stopping before the backup is complete; it continues at the next start")
-        self.archiver.close()
+        self.archiver.close(closed.set)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(closed.wait(), ABORT_S if finished.is_set() else 0)
 
 
 def open_archive(config: Config) -> Archive:
@@ -86,8 +96,10 @@ def open_archive(config: Config) -> Archive:
     flag = "--backup-recipient"
     try:
         recipients = Recipients(config.backup_recipient)
-        if not recipients and config.is_set("backup-recipient"):
-            raise SettingError("it is empty; leave it out for an archive without encryption")
+        if not recipients and config.is_set("backup-recipient") and "backup-recipient" not in config.declined:
+            raise SettingError(
+                "it is empty; leave it out, or set it to none, for an archive without encryption"
+            )
         flag = "--backup-url"
         return Archive(open_store(config.backup_url), recipients=recipients)
     except SettingError as error:
@@ -101,14 +113,18 @@ def directory_of(config: Config) -> Path | None:
 
 
 def find_warnings(config: Config, archive: Archive) -> list[str]:
-    directory = directory_of(config)
-    if directory is None and not archive.recipients:
-        return [
+    directory, found = directory_of(config), []
+    if directory is None and not archive.recipients and "backup-recipient" not in config.declined:
+        found.append(
             "the backup is not encrypted, and contains all values and password hashes; set --backup-recipient"
-        ]
+        )
     if directory is not None and directory.is_relative_to(config.data_dir.absolute()):
-        return ["the backup is in the data directory and would be lost with it; choose another --backup-url"]
-    return []
+        found.append(
+            "the backup is in the data directory and would be lost with it; choose another --backup-url"
+        )
+    if parse_url(config.backup_url).scheme == "s3" and is_profile_ignored():
+        found.append(PROFILE_IGNORED)
+    return found
 
 
 class DaemonWorker:

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import hashlib
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import count
 from typing import TYPE_CHECKING
 
+from etcdpy.backup import names
 from etcdpy.backup.errors import DamagedError, MissingError, NewerFormatError
+from etcdpy.backup.format import Timeline
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from etcdpy.backup.archive import Archive
-    from etcdpy.backup.format import Anchor, BaseManifest, SegmentHeader, Timeline
+    from etcdpy.backup.format import Anchor, BaseManifest, SegmentHeader
 
 # With more new segments than this, a listing is quicker than reading their headers.
 FOLLOWED_MAX = 16
@@ -61,30 +66,53 @@ class Survey:
         )
 
 
-def find_timelines(archive: Archive, cluster_id: int) -> tuple[list[Timeline], str]:
-    """Return the timelines of a cluster, the latest start first, and the id for its next timeline.
+@dataclass(frozen=True, slots=True)
+class Listing:
+    """The timelines of an archive.
 
-    Members that see the same timelines get the same id, so only one of them can create it.
+    Attributes:
+        own: those of the member's cluster id, the latest start first.
+        claims: its locks for beginning one.
+        free_id: the id of the next lock. Members that see the same timelines get the same one.
+        all: the readable ones of all clusters, without locks.
     """
-    timelines, taken = [], set()
-    for timeline_id in archive.timeline_ids():
-        try:
-            timelines.append(archive.read_timeline(timeline_id))
-        except MissingError:
-            # A folder without files may be the one that another member is creating.
-            if not archive.base_indexes(timeline_id) and not any(archive.segment_indexes(timeline_id)):
-                continue
-            try:
-                timelines.append(archive.read_timeline(timeline_id))
-            except (DamagedError, NewerFormatError):
-                pass
-        except (DamagedError, NewerFormatError):
-            pass
-        taken.add(timeline_id)
-    own = [timeline for timeline in timelines if timeline.cluster_id == cluster_id]
-    own.sort(key=lambda timeline: (timeline.start_index, timeline.created_ns), reverse=True)
+
+    own: list[Timeline]
+    claims: list[Timeline]
+    free_id: str
+    all: list[Timeline]
+
+
+def find_timelines(archive: Archive, cluster_id: int, expected: Iterable[str]) -> Listing:
+    """List the timelines. A listing may lag, so also read the `expected` ids and the claims directly."""
+    found = {one: _read_timeline(archive, one) for one in sorted({*archive.timeline_ids(), *expected})}
+
+    def is_free(timeline_id: str) -> bool:
+        if timeline_id not in found:
+            found[timeline_id] = _read_timeline(archive, timeline_id, lists=False)
+        return not found[timeline_id]
+
+    # Release 0.1 gives these ids to its timelines.
     ids = (hashlib.sha256(b"%x/%d" % (cluster_id, number)).hexdigest()[:16] for number in count())
-    return own, next(one for one in ids if one not in taken)
+    free_id = next(filter(is_free, ids))
+    readable = [one for one in found.values() if isinstance(one, Timeline)]
+    claims = [one for one in readable if one.is_claim and one.cluster_id == cluster_id]
+    unlisted = sorted(filter(names.TIMELINE_ID.fullmatch, {one.parent for one in claims} - set(found)))
+    parents = (_read_timeline(archive, one, lists=False) for one in unlisted)
+    readable += [one for one in parents if isinstance(one, Timeline)]
+    readable = [one for one in readable if not one.is_claim]
+    own = [one for one in readable if one.cluster_id == cluster_id]
+    own.sort(key=lambda timeline: (timeline.start_index, timeline.created_ns), reverse=True)
+    return Listing(own, claims, free_id, readable)
+
+
+def has_encrypted_base(archive: Archive, timelines: Iterable[Timeline]) -> bool:
+    """Return whether the newest base of one of some timelines is encrypted."""
+    for timeline in timelines:
+        with suppress(NewerFormatError):
+            if (base := _newest_base(archive, timeline.id, None)) is not None and base.recipients:
+                return True
+    return False
 
 
 def look(archive: Archive, known: Survey, *, lists: bool) -> Survey | None:
@@ -107,6 +135,23 @@ def look(archive: Archive, known: Survey, *, lists: bool) -> Survey | None:
         return None
 
 
+def _read_timeline(archive: Archive, timeline_id: str, *, lists: bool = True) -> Timeline | bool:
+    """Return a timeline, or else whether its id is taken.
+
+    Args:
+        lists: look for other files if its own one is missing.
+    """
+    try:
+        return archive.read_timeline(timeline_id)
+    except MissingError:
+        # A folder without files may be the one that another member is creating.
+        if not lists or not (archive.base_indexes(timeline_id) or any(archive.segment_indexes(timeline_id))):
+            return False
+        return _read_timeline(archive, timeline_id, lists=False) or True
+    except (DamagedError, NewerFormatError):
+        return True
+
+
 def _follow(archive: Archive, timeline_id: str, end: End) -> End | None:
     for _ in range(FOLLOWED_MAX):
         header = archive.find_header(timeline_id, end.index + 1)
@@ -122,16 +167,17 @@ def _list(archive: Archive, known: Survey) -> Survey:
     if last := max(archive.segment_indexes(timeline_id, max(after - 1, 0)), default=0):
         header = end.header if end.header and last == after else archive.read_header(timeline_id, last)
         end = End.of_segment(header) if header.last_index > end.index else end
-    elif end.header is not None:
-        raise MissingError(end.header.name)
-    base = _newest_base(archive, timeline_id)
+    base = _newest_base(archive, timeline_id, known.base)
     if base is not None and base.gap is not None and base.index > end.index:
         end = End.of_base(base)
     return Survey(known.timeline, _follow(archive, timeline_id, end) or end, base)
 
 
-def _newest_base(archive: Archive, timeline_id: str) -> BaseManifest | None:
-    for index in reversed(archive.base_indexes(timeline_id)):
+def _newest_base(archive: Archive, timeline_id: str, known: BaseManifest | None) -> BaseManifest | None:
+    """Return the newest readable manifest. The listing may lack a `known` one."""
+    for index in sorted(
+        {*archive.base_indexes(timeline_id), *([known.index] if known else [])}, reverse=True
+    ):
         try:
             return archive.read_manifest(timeline_id, index)
         except DamagedError:

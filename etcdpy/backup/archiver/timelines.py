@@ -2,28 +2,43 @@
 
 The cluster id does not identify a history: a cluster that was restored with the same flags has the same id,
 and so has a copy of a data directory. So the end of a timeline is compared with the member's log.
+
+A new timeline has a random id. So that a cluster begins only one, a member first creates a *claim*: an empty
+timeline under the id that all members derive from the listing. Release 0.1 creates its timelines under that
+id, so either it wins, or it cannot compare the claim with its log and waits for the real timeline.
 """
 
 from __future__ import annotations
 
+import math
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
+from etcdpy.backup import names
 from etcdpy.backup.archiver.backlog import NotReady
-from etcdpy.backup.archiver.survey import End, Survey, find_timelines, look
+from etcdpy.backup.archiver.survey import End, Survey, find_timelines, has_encrypted_base, look
 from etcdpy.backup.archiver.tasks import Callback, in_thread
-from etcdpy.backup.format import Anchor, Timeline
+from etcdpy.backup.errors import BackupError
+from etcdpy.backup.format import CLAIM, Anchor, Timeline
 from etcdpy.backup.store import check_conditional_creation
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.backup.archive import Archive
     from etcdpy.backup.archiver.backlog import Backlog
     from etcdpy.backup.archiver.environment import Environment
+    from etcdpy.backup.archiver.report import Report
+    from etcdpy.backup.archiver.survey import Listing
 
 FIRST = "the first backup of this cluster"
 FORCED = "--force-new-cluster"
 DIFFERENT = "the cluster's log does not continue an earlier timeline"
+RESTORED = "a restore"
+LOST = "the earlier timeline was missing or damaged"
+# A claim outlives the creation by this time, for a member of release 0.1 that has listed the archive before.
+CLAIM_S = 3.0
 # Intervals for which a member that cannot compare a timeline waits for another member to continue it.
 UNCERTAIN_INTERVALS = 4
 # The wait is longer by this factor while the timeline grows: the other member may be uploading a backlog.
@@ -35,13 +50,21 @@ class Timelines:
 
     Attributes:
         created: the last timeline that this member has tried to create.
+        has_seen_encryption: the member has no recipient, but the archive has an encrypted timeline.
+        release_at: when `release_claims` is due.
     """
 
-    def __init__(self, environment: Environment, backlog: Backlog) -> None:
+    def __init__(self, environment: Environment, backlog: Backlog, report: Report) -> None:
         self._environment = environment
         self._member = member = environment.member
         self._backlog = backlog
+        self._report = report
         self.created: Timeline | None = None
+        self.has_seen_encryption = False
+        self.release_at = math.inf
+        self._claim: Timeline | None = None  # the one that this member has tried to create
+        self._claims: list[Timeline] = []  # those in the last listing
+        self._lost_id = ""  # the timeline that was reported as missing
         self._was_alone = len(member.state.membership.members) == 1
         self._is_forced = member.config.force_new_cluster
         self._is_probed = self._is_creating = False
@@ -55,25 +78,22 @@ class Timelines:
             known: the timeline that the member has used so far.
             start: where a new timeline begins; by default behind the last applied entry.
         """
-        environment = self._environment
-        while True:
-            search = partial(find_timelines, environment.archive, self._member.cluster_id)
-            timelines, new_id = await in_thread(environment.worker, search)
-            uncertain = []
-            for timeline in timelines:
-                if self._is_left_by_force(timeline):
-                    continue
-                before = known if known is not None and known.timeline == timeline else None
-                job = partial(look, environment.archive, before or Survey.of_new(timeline), lists=True)
-                found = await in_thread(environment.worker, job)
-                is_own = found is not None and await self.is_own(found, before)
-                if found is not None and is_own:
-                    self._uncertain, self._is_forced, self._is_creating = None, False, False
-                    return found
-                if found is not None and is_own is None and not self._is_before_own(timeline):
-                    uncertain.append(found.end.index)
-            self._wait_for_others(uncertain)
-            await self._create(new_id, timelines, start)
+        for _ in range(3):  # before the claim, with it, and with the new timeline
+            listing = await self._list()
+            found, uncertain = await self._compare(listing.own, known)
+            if found is not None:
+                self._uncertain, self._is_forced, self._is_creating = None, False, False
+                self._claim, self._lost_id = None, ""
+                self.release_at = self._member.clock() + CLAIM_S if self._claims else math.inf
+                return found
+            self._wait_for_others(uncertain + [0 for one in listing.claims if one != self._claim])
+            await self._create(listing, start)
+        raise NotReady
+
+    async def release_claims(self) -> None:
+        """Delete the claims that are obsolete. If the store refuses, they only delay the next timeline."""
+        claims, self._claims, self.release_at = self._claims, [], math.inf
+        await in_thread(self._environment.worker, partial(_delete, self._environment.archive, claims))
 
     async def is_own(self, found: Survey, before: Survey | None) -> bool | None:
         """Return whether a timeline has this member's history; None if its log is too short to tell.
@@ -101,6 +121,46 @@ class Timelines:
             store = self._environment.archive.store
             await in_thread(self._environment.worker, partial(check_conditional_creation, store))
             self._is_probed = True
+
+    async def _list(self) -> Listing:
+        environment, place = self._environment, self._backlog.notes.place
+        archive = environment.archive
+        expected = [one.id for one in (self.created, self._claim) if one is not None]
+        expected += [one.parent for one in self._claims] + ([place.timeline_id] if place else [])
+        ids = list(filter(names.TIMELINE_ID.fullmatch, expected))
+        listing = await in_thread(
+            environment.worker, partial(find_timelines, archive, self._member.cluster_id, ids)
+        )
+        self._claims = listing.claims
+        if place is not None and not any(map(place.is_in, listing.own)):
+            self._report_lost(place.timeline_id)
+        if not archive.recipients:
+            search = partial(has_encrypted_base, archive, listing.all)
+            self.has_seen_encryption = await in_thread(environment.worker, search)
+        return listing
+
+    async def _compare(
+        self, timelines: list[Timeline], known: Survey | None
+    ) -> tuple[Survey | None, list[int]]:
+        """Return the first timeline of this history, and the ends of those that cannot be compared."""
+        environment, place = self._environment, self._backlog.notes.place
+        uncertain: list[int] = []
+        for timeline in timelines:
+            if self._is_left_by_force(timeline):
+                continue
+            before = known if known is not None and known.timeline == timeline else None
+            job = partial(look, environment.archive, before or Survey.of_new(timeline), lists=True)
+            found = await in_thread(environment.worker, job)
+            if found is None:
+                if place is not None and place.is_in(timeline):
+                    self._report_lost(timeline.id)
+                continue
+            is_own = await self.is_own(found, before)
+            if is_own:
+                return found, uncertain
+            if is_own is None and not self._is_before_own(timeline):
+                uncertain.append(found.end.index)
+        return None, uncertain
 
     async def _has(self, end: End, compared: int) -> bool | None:
         """Return whether the member's log has the entry at which a file ends; None if it cannot tell.
@@ -165,30 +225,63 @@ class Timelines:
             member.background.publishing.propose(lambda _: None)  # in case the cluster is idle
             raise NotReady
 
-    async def _create(self, new_id: str, others: list[Timeline], start: End | None) -> None:
-        environment, member, backlog = self._environment, self._member, self._backlog
+    def _report_lost(self, timeline_id: str) -> None:
+        if self._lost_id != timeline_id:
+            self._lost_id = timeline_id
+            self._report.timeline_missing(timeline_id)
+
+    async def _create(self, listing: Listing, start: End | None) -> None:
+        """Create the claim, or the timeline if this member has the claim or is alone."""
+        environment, member = self._environment, self._member
         await self.probe()
+        # An attempt that has failed may still arrive.
+        if self.created is None or not self._is_creating:
+            self.created, self._is_creating = self._new_timeline(listing, start), True
+        timeline = self.created
+        if self._claim not in listing.claims and len(member.state.membership.members) > 1:
+            timeline = self._claim = Timeline(
+                id=listing.free_id,
+                cluster_id=member.cluster_id,
+                created_ns=timeline.created_ns,
+                reason=CLAIM,
+                parent=timeline.id,
+            )
+        await in_thread(environment.worker, partial(environment.archive.create_timeline, timeline))
+
+    def _new_timeline(self, listing: Listing, start: End | None) -> Timeline:
+        platform, member, backlog = self._environment.platform, self._member, self._backlog
         if start is None:
             mark = backlog.last_mark
             term = member.node.term_at(mark.index)
             if term is None:
                 raise NotReady
             start = End(mark.index, term, mark.revision, backlog.anchor())
-        place = backlog.notes.place
-        parent = place if place is not None and any(map(place.is_in, others)) else None
-        # An attempt that has failed may still arrive.
-        if self.created is None or self.created.id != new_id or not self._is_creating:
-            self._is_creating = True
-            self.created = Timeline(
-                id=new_id,
-                cluster_id=member.cluster_id,
-                created_ns=environment.platform.unix_ns(),
-                reason=FORCED if self._is_forced else DIFFERENT if others else FIRST,
-                parent=parent.timeline_id if parent else "",
-                parent_index=parent.archived_index if parent else 0,
-                start_index=start.index,
-                start_term=start.term,
-                start_revision=start.revision,
-                anchor=start.anchor,
-            )
-        await in_thread(environment.worker, partial(environment.archive.create_timeline, self.created))
+        place, origin = backlog.notes.place, backlog.notes.origin
+        parent, parent_index = (place.timeline_id, place.archived_index) if place else origin or ("", 0)
+        if self._is_forced:
+            reason = FORCED
+        elif self._lost_id:
+            reason = LOST
+        elif origin is not None and place is None:
+            reason = RESTORED
+        else:
+            reason = DIFFERENT if listing.own else FIRST
+        return Timeline(
+            id=names.random_id(platform.randrange(1 << 64)),
+            cluster_id=member.cluster_id,
+            created_ns=platform.unix_ns(),
+            reason=reason,
+            parent=parent,
+            parent_index=parent_index,
+            start_index=start.index,
+            start_term=start.term,
+            start_revision=start.revision,
+            anchor=start.anchor,
+        )
+
+
+def _delete(archive: Archive, claims: list[Timeline]) -> None:
+    for claim in claims:
+        with suppress(BackupError):
+            if archive.read_timeline(claim.id) == claim:
+                archive.store.delete(names.timeline_name(claim.id))

@@ -13,14 +13,16 @@ from etcdpy.server.apply.alarms import CORRUPT
 from etcdpy.server.runtime import NS_PER_S
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from etcdpy.backup.archiver.bases import Bases
     from etcdpy.backup.archiver.environment import Environment
     from etcdpy.backup.archiver.report import Report
     from etcdpy.backup.archiver.survey import Survey
     from etcdpy.backup.archiver.tasks import Guard
-    from etcdpy.backup.format import BaseManifest, Gap, SegmentHeader, Timeline
+    from etcdpy.backup.format import BaseManifest, Damage, Gap, SegmentHeader, Timeline
+
+    BaseCallback = Callable[[BaseManifest | BackupError], None]
 
 BASE_S = 24 * 3600.0
 PRUNE_S = 3600.0
@@ -46,6 +48,7 @@ class Upkeep:
         self,
         environment: Environment,
         bases: Bases,
+        retention_s: float,
         report: Report,
         guard: Guard,
         on_base: Callable[[Timeline, BaseManifest, Gap | None], None],
@@ -53,6 +56,8 @@ class Upkeep:
         self._environment = environment
         self._member = member = environment.member
         self._bases = bases
+        self._retention_s = retention_s
+        self._requests: list[BaseCallback] = []
         self._report = report
         self._on_base = on_base
         self._base_task, self._prune_task = Task(member, guard), Task(member, guard)
@@ -71,12 +76,19 @@ class Upkeep:
     def is_making_base(self) -> bool:
         return self._base_task.is_running
 
-    def tick(self, survey: Survey, last_index: int) -> None:
+    @property
+    def has_requests(self) -> bool:
+        return bool(self._requests)
+
+    def tick(self, survey: Survey, last_index: int, damage: Damage | None) -> None:
+        """Do the work of the uploader."""
         now = self._member.clock()
-        if not self._base_task.is_running and now >= self._retry_at:
+        if damage is not None:
+            self.repair(survey, damage)
+        elif not self._base_task.is_running and now >= self._retry_at:
             reason = self._reason_for_base(survey, last_index)
             if reason:
-                self._base_task.start(self._make_base(survey, reason, None))
+                self._base_task.start(self._make_base(survey, reason))
         base = survey.base
         if (
             base
@@ -91,8 +103,27 @@ class Upkeep:
         """Start a base that closes a gap. Return False if it has to wait."""
         if self._base_task.is_running or self._member.clock() < self._retry_at:
             return False
-        self._base_task.start(self._make_base(survey, "a gap", gap))
+        self._base_task.start(self._make_base(survey, "a gap", gap=gap))
         return True
+
+    def repair(self, survey: Survey, damage: Damage) -> None:
+        """Start a base that replaces a damaged file, unless it has to wait."""
+        if not self._base_task.is_running and self._member.clock() >= self._retry_at:
+            self._base_task.start(self._make_base(survey, "a damaged file", damage=damage))
+
+    def request(self, done: BaseCallback) -> None:
+        """Make a base that begins after this call, on any member. `done` receives it or the error."""
+        self._requests.append(done)
+
+    def serve_requests(self, survey: Survey, damage: Damage | None) -> None:
+        if self._requests and not self._base_task.is_running:
+            requests, self._requests = self._requests, []
+            self._base_task.start(self._make_base(survey, "a request", damage=damage, requests=requests))
+
+    def refuse_requests(self, error: BackupError) -> None:
+        requests, self._requests = self._requests, []
+        for done in requests:
+            done(error)
 
     def segment_added(self, header: SegmentHeader) -> None:
         self._entries += header.last_index + 1 - header.first_index
@@ -103,8 +134,7 @@ class Upkeep:
     @property
     def _base_s(self) -> float:
         """The time between two bases. A short retention needs them more often, or nothing is pruned."""
-        retention_s = self._member.config.backup_retention_s
-        return min(BASE_S, max(retention_s, BASE_PAUSE * self._environment.interval_s))
+        return min(BASE_S, max(self._retention_s, BASE_PAUSE * self._environment.interval_s))
 
     def _reason_for_base(self, survey: Survey, last_index: int) -> str:
         environment, base = self._environment, survey.base
@@ -125,21 +155,37 @@ class Upkeep:
         is_large = log_bytes > max(LOG_FACTOR * base.snapshot.content_bytes, environment.limits.log_bytes_min)
         return "the size of the log" if is_large else ""
 
-    async def _make_base(self, survey: Survey, reason: str, gap: Gap | None) -> None:
+    async def _make_base(
+        self,
+        survey: Survey,
+        reason: str,
+        *,
+        gap: Gap | None = None,
+        damage: Damage | None = None,
+        requests: Sequence[BaseCallback] = (),
+    ) -> None:
         clock, interval_s = self._member.clock, self._environment.interval_s
         started_at, self.is_closing_gap = clock(), gap is not None
+        is_fresh = damage is not None or bool(requests)
         try:
-            base = await self._bases.make(survey, gap)
+            self._environment.check_encryption(survey)
+            if is_fresh and self._member.state.alarms.is_active(CORRUPT):
+                raise BackupError("no base is made during the alarm CORRUPT: this member's data may be wrong")
+            base = await self._bases.make(survey, gap, damage, is_fresh=is_fresh)
         except BackupError as error:
             self._retry_s = min(max(2 * self._retry_s, interval_s), RETRY_S_MAX)
             self._retry_at, self.is_closing_gap = clock() + self._retry_s, False
             self._report.failed("make a base", error)
+            for done in requests:
+                done(error)
             return
         self._retry_s, self._next_base_at = 0.0, clock() + BASE_PAUSE * interval_s
         self.is_closing_gap = False
         self._report.succeeded("make a base")
         self._report.base_made(base, gap, reason, clock() - started_at)
         self._on_base(survey.timeline, base, gap)
+        for done in requests:
+            done(base)
 
     def _trusted_ns(self) -> int:
         """Return the wall clock's time, less any jump ahead of the last day, which would age all files."""
@@ -154,7 +200,7 @@ class Upkeep:
 
     async def _prune(self, newest: BaseManifest) -> None:
         environment, member = self._environment, self._member
-        length_ns, pause_ns_max = int(member.config.backup_retention_s * NS_PER_S), int(BASE_S * NS_PER_S)
+        length_ns, pause_ns_max = int(self._retention_s * NS_PER_S), int(BASE_S * NS_PER_S)
         retention = Retention(self._trusted_ns(), length_ns, pause_ns_max)
         job = partial(prune, environment.archive, newest.timeline, retention, lambda: member.is_stopped)
         try:

@@ -13,6 +13,7 @@ from etcdpy.backup.catalog import Catalog, time_text
 from etcdpy.backup.encryption import Identities
 from etcdpy.backup.errors import BackupError, NotRestorableError, SettingError, WrongKeyError
 from etcdpy.backup.moments import Moment, choose_files, parse_time
+from etcdpy.backup.retrying_store import RetryingStore
 from etcdpy.backup.store import open_store
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
 from etcdpy.commandline.progress import Progress
@@ -53,7 +54,8 @@ def open_archive(history: History, options: Options) -> Iterator[tuple[Target, I
         else:
             moment = Moment(revision=options.number("to-rev"))
         identities = Identities.from_files(map(Path, options.texts("identity")))
-        archive = Archive(open_store(unwrap(options.text("from-backup"))), identities=identities)
+        store = RetryingStore(open_store(unwrap(options.text("from-backup"))))
+        archive = Archive(store, identities=identities)
         timeline = _find_moment(history, archive, unwrap(options.text("timeline")), moment)
         try:
             is_confirmed = _check_end(history, timeline, choose_files(timeline, moment).revision)

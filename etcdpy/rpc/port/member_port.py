@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from etcdpy.logs.logger import Logger
     from etcdpy.metrics import Family
     from etcdpy.rpc.grpc.member_view import MemberView
-    from etcdpy.rpc.grpc.router import Router
+    from etcdpy.rpc.grpc.router import Method, Router
     from etcdpy.rpc.http.metrics import Source
     from etcdpy.rpc.port.port import PortLimits
     from etcdpy.tracing.tracing import Tracing
@@ -58,17 +58,20 @@ def member_listeners(
     sources: StatusSources | None = None,
     routes: Mapping[str, Handler] | None = None,
     tracing: Tracing | None = None,
+    methods: Iterable[Method] = (),
 ) -> Listeners:
     """Return the client listeners of a member.
 
     Args:
         routes: further HTTP endpoints of the client port.
+        methods: further gRPC methods.
     """
     router = make_router(
         member,
         Health(),
         stops_on_defragment=config.features["StopGRPCServiceOnDefrag"],
         tracing=tracing,
+        further=methods,
     )
     limits = limits or port_limits(config)
     gateway = Gateway(router, limits.receive_bytes_max) if config.enable_grpc_gateway else None

@@ -22,17 +22,26 @@ from etcdpy.rpc.services.usage import Usage
 from etcdpy.rpc.services.watch import Watch
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from etcdpy.rpc.grpc.member_view import MemberView
+    from etcdpy.rpc.grpc.router import Method
     from etcdpy.tracing.tracing import Tracing
 
 
 def make_router(
-    member: MemberView, health: Health, *, stops_on_defragment: bool = False, tracing: Tracing | None = None
+    member: MemberView,
+    health: Health,
+    *,
+    stops_on_defragment: bool = False,
+    tracing: Tracing | None = None,
+    further: Iterable[Method] = (),
 ) -> Router:
     """Return the router of a client port, with all services of this package.
 
     Args:
         stops_on_defragment: whether the health service reports NOT_SERVING during a defragmentation.
+        further: the methods of other packages.
     """
     maintenance = Maintenance(member, health if stops_on_defragment else None)
     services = (KV(member), Watch(member), Lease(member), Cluster(member), maintenance, Auth(member))
@@ -41,7 +50,7 @@ def make_router(
         methods = [tracing.trace_method(method) for method in methods]
     client = InternalClient(methods, member.work)
     methods += [*health.methods(), *Lock(client).methods(), *Election(client).methods()]
-    methods += Usage(member).methods() + Overload(member).methods()
+    methods += [*Usage(member).methods(), *Overload(member).methods(), *further]
     return Router(member, methods) if tracing is None else tracing.make_router(member, methods)
 
 

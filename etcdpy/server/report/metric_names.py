@@ -235,12 +235,26 @@ METRICS: Mapping[str, tuple[str, str]] = {
     ),
     "etcdpy_volume_available_bytes": ("gauge", "Free space on the volume of the database or of the log."),
     "etcdpy_volume_size_bytes": ("gauge", "Size of the volume of the database or of the log."),
+    "etcdpy_backup_protection_lost": (
+        "gauge",
+        "1 for each flag of the backup that was forgotten or is empty.",
+    ),
     # Only with --backup-url.
     "etcdpy_backup_archived_index": ("gauge", "Index up to which all changes are known to be archived."),
     "etcdpy_backup_archived_revision": ("gauge", "Newest revision that is known to be archived."),
+    "etcdpy_backup_damaged": ("gauge", "1 from finding a missing or damaged file until a base replaces it."),
     "etcdpy_backup_failures_total": ("counter", "Number of failed attempts to read or write the archive."),
     "etcdpy_backup_gaps_total": ("counter", "Number of gaps in the archive that this member has closed."),
     "etcdpy_backup_last_base_timestamp_seconds": ("gauge", "Time of the newest known base; 0 without one."),
+    "etcdpy_backup_last_check_timestamp_seconds": (
+        "gauge",
+        "When the files' sizes were checked; 0 if never.",
+    ),
+    "etcdpy_backup_last_damage_timestamp_seconds": ("gauge", "When files were last found lost; 0 if never."),
+    "etcdpy_backup_last_full_read_timestamp_seconds": (
+        "gauge",
+        "When all needed files were read; 0 if never.",
+    ),
     "etcdpy_backup_last_gap_timestamp_seconds": ("gauge", "When this member last closed a gap; 0 if never."),
     "etcdpy_backup_pruning_failures": ("gauge", "Failed attempts in a row to remove old files."),
     "etcdpy_backup_unarchived_age_seconds": (

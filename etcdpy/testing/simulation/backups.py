@@ -45,7 +45,9 @@ T = TypeVar("T")
 
 INTERVAL_S = 0.3
 RETENTION_S = 4.0
-SMALL_LIMITS = Limits(segment_bytes=2000, memory_bytes_max=5000, log_bytes_min=0)
+SMALL_LIMITS = Limits(
+    segment_bytes=2000, memory_bytes_max=5000, log_bytes_min=0, check_s=5.0, read_requests_max=4
+)
 HANGING_S_MAX = 5.0
 # Has room for all writes, but not for holding files of the write-ahead log.
 _SMALL_VOLUME = Volume(1, 2 << 30, 3 << 29)
@@ -121,15 +123,14 @@ class SimBackups:
         states = {}
         for member_id, machine in self._world.machines.items():
             survey = self.archivers[member_id].survey
+            if self.archivers[member_id].report.damage_ns:
+                raise Violation(f"{machine.name} has reported damage in an intact archive")
             assert survey is not None, f"{machine.name} has no timeline"
             assert machine.process is not None, f"{machine.name} does not run"
             states[survey.timeline.id] = machine.process.member.state
         for timeline_id, state in states.items():
-            with replayed(catalog.choose_timeline(timeline_id), Moment()) as replay:
-                if _contents(replay.state) != _contents(state):
-                    raise Violation(
-                        f"the replay of {timeline_id} up to {replay.index} differs from the cluster"
-                    )
+            if not restores(catalog.choose_timeline(timeline_id), state):
+                raise Violation(f"the replay of {timeline_id} differs from the cluster")
             events["backup: restore"] += 1
 
     def check_files(self, timeline: TimelineCatalog) -> None:
@@ -183,6 +184,12 @@ class SimBackups:
             for store in self.stores.values():
                 store.is_down = self._rng.random() < share
             self._world.clock.later(6 * self._rng.random(), self._change_outage)
+
+
+def restores(timeline: TimelineCatalog, state: State) -> bool:
+    """Return whether the newest state of a timeline equals that of a member. Raises BackupError."""
+    with replayed(timeline, Moment()) as replay:
+        return _contents(replay.state) == _contents(state)
 
 
 class _Worker:

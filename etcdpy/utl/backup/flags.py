@@ -11,9 +11,11 @@ from etcdpy.backup.archive import Archive
 from etcdpy.backup.catalog import Catalog
 from etcdpy.backup.encryption import Identities
 from etcdpy.backup.moments import Moment, parse_time
+from etcdpy.backup.retrying_store import RetryingStore
 from etcdpy.backup.store import open_store
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commandline.progress import Progress
+from etcdpy.escaping import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -26,7 +28,8 @@ __all__ = ["open_catalog", "read_moment", "read_timeline_id", "write_result"]
 def open_catalog(url: str, options: Options) -> Catalog:
     """List the archive at a URL."""
     files = options.texts("identity") if "identity" in options.given else ()
-    archive = Archive(open_store(url), identities=Identities.from_files(map(Path, files)))
+    store = RetryingStore(open_store(url), options.seconds("retry-timeout"))
+    archive = Archive(store, identities=Identities.from_files(map(Path, files)))
     with Progress("Listing the archive", in_bytes=False):
         return Catalog(archive)
 
@@ -52,4 +55,4 @@ def write_result(options: Options, fields: Mapping[str, object], lines: Iterable
     """Write the fields for `-w json`, and otherwise the lines."""
     if options.text("write-out") == "json":
         lines = [json.dumps(fields, separators=(",", ":"))]
-    sys.stdout.write("".join(f"{line}\n" for line in lines))
+    sys.stdout.write("".join(printable(line) + "\n" for line in lines))

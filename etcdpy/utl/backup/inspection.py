@@ -11,6 +11,7 @@ from etcdpy.backup.workspace import workspace
 from etcdpy.commandline.errors import CommandError
 from etcdpy.commandline.progress import Progress
 from etcdpy.commandline.table import table_text
+from etcdpy.escaping import printable
 from etcdpy.utl.backup.flags import open_catalog, read_timeline_id, write_result
 
 if TYPE_CHECKING:
@@ -28,12 +29,17 @@ def list_archive(arguments: Sequence[str], options: Options) -> None:
     """Print the timelines, oldest first, with the revisions and times that can be restored."""
     catalog = open_catalog(arguments[0], options)
     with Progress("Reading the headers", in_bytes=False):
-        listed = [(timeline, timeline.spans()) for timeline in _all_timelines(catalog)]
+        for timeline in _all_timelines(catalog):
+            timeline.check_sizes()
+        listed = [(timeline, timeline.spans()) for timeline in catalog.timelines]
     if options.text("write-out") == "table":
         rows = [row for timeline, spans in listed for row in _rows(timeline, spans)]
         lines = table_text(COLUMNS, rows).splitlines()
     else:
-        lines = [line for timeline, _ in listed for line in (timeline.describe(), f"  {_origin(timeline)}")]
+        lines = [line for timeline, _ in listed for line in _describe(timeline, _origin(timeline))]
+        lines.append(
+            "Only names, sizes and headers were checked. `etcdpyutl backup verify` reads the contents."
+        )
     write_result(options, {"timelines": [_fields(timeline, spans) for timeline, spans in listed]}, lines)
 
 
@@ -51,17 +57,21 @@ def verify(arguments: Sequence[str], options: Options) -> None:
         counts["bases_equal_to_replay"] = report.comparisons
         results.append(_fields(timeline, timeline.spans()) | counts | {"problems": report.problems})
         checked = ", ".join(f"{name.replace('_', ' ')}: {count}" for name, count in counts.items())
-        lines += [timeline.describe(), f"  {checked}"]
+        lines += _describe(timeline, checked)
     problems = [problem for report in reports for problem in report.problems]
     verdict = [] if problems else ["The archive is intact."]
     write_result(options, {"timelines": results, "problems": problems}, lines + verdict)
     if problems:
-        raise CommandError("\n  ".join(["the archive has failed the check:", *problems]))
+        raise CommandError("\n  ".join(["the archive has failed the check:", *map(printable, problems)]))
 
 
 def _all_timelines(catalog: Catalog) -> list[TimelineCatalog]:
     """Return the timelines. Without any, `choose_timeline` says that the URL has no archive."""
     return catalog.timelines or [catalog.choose_timeline()]
+
+
+def _describe(timeline: TimelineCatalog, remark: str) -> list[str]:
+    return [*timeline.describe().splitlines(), f"  {remark}"]
 
 
 def _origin(timeline: TimelineCatalog) -> str:
@@ -79,7 +89,11 @@ def _rows(timeline: TimelineCatalog, spans: list[Span]) -> Iterator[list[str]]:
     names = [timeline.id, f"{timeline.timeline.cluster_id:x}"]
     for span in spans:
         times = [time_text(span.first.time_ns), time_text(span.last.time_ns)]
-        yield [*names, str(span.first.revision), str(span.last.revision), *times, span.end_reason]
+        yield [*names, str(span.first.revision), str(span.last.revision), *times, printable(span.end_reason)]
+    ended = "".join(span.end_reason for span in spans)
+    for problem in map(str, timeline.problems.values()):
+        if problem not in ended:
+            yield [*names, "", "", "", "", printable(problem)]
     if not spans:
         yield [*names, "", "", "", "", "no usable base"]
 

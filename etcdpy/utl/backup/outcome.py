@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from etcdpy.backup.catalog import Catalog
     from etcdpy.backup.replay import Replay
 
-__all__ = ["Outcome", "bump_to", "contents_of", "describe_replay", "safe_revision"]
+__all__ = ["Outcome", "bump_to", "contents_of", "describe_replay", "recipients_of", "safe_revision"]
 
 # Clients may have seen revisions that were never archived, as during an outage of the store.
 REVISION_MARGIN: Final = 1_000_000_000
@@ -37,6 +37,13 @@ class Outcome:
     fields: dict[str, object]
     moment: str
     remarks: list[str]
+
+
+def recipients_of(replay: Replay) -> tuple[str, ...]:
+    """Return the keys for which the timeline of a replay was last encrypted."""
+    timeline = replay.timeline
+    files = (timeline.last_header(), *reversed(timeline.bases))
+    return next((file.recipients for file in files if file is not None and file.recipients), ())
 
 
 def safe_revision(catalog: Catalog) -> int:
@@ -70,6 +77,7 @@ def describe_replay(catalog: Catalog, replay: Replay, extra_warnings: list[str])
     mark, time = replay.mark, time_text(replay.mark.time_ns)
     # A mark is made after a batch of entries, or while a member catches up.
     is_approximate = mark.is_approximate or mark.index != replay.index
+    is_approximate |= replay.timeline.is_time_uncertain(mark.time_ns, mark.index)
     fields: dict[str, object] = {
         "timeline": replay.timeline.id,
         "revision": replay.revision,
@@ -77,6 +85,7 @@ def describe_replay(catalog: Catalog, replay: Replay, extra_warnings: list[str])
         "time": time,
         "is_time_approximate": is_approximate,
         "account_changes": changes,
+        "recipients": recipients_of(replay),
         "warnings": warnings,
     }
     when = f"at or before {time}" if is_approximate else time
@@ -84,6 +93,10 @@ def describe_replay(catalog: Catalog, replay: Replay, extra_warnings: list[str])
     if changes:
         remarks.insert(0, "Users or passwords were different then than at the end of the archive:")
     remarks += [f"Warning: {warning}" for warning in warnings]
+    if recipients := ",".join(recipients_of(replay)):
+        remarks.append(
+            f"The archive is encrypted. To keep it so, give each member --backup-recipient={recipients}"
+        )
     moment = f"revision {replay.revision} of timeline {replay.timeline.id} (index {replay.index}, {when})"
     return Outcome(fields, moment, remarks)
 

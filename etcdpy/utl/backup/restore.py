@@ -21,8 +21,9 @@ from etcdpy.cluster.bootstrap import new_cluster
 from etcdpy.cluster.urls import parse_initial_cluster
 from etcdpy.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commandline.progress import Progress
+from etcdpy.server.backup_settings import ORIGIN_KEY, SETTINGS_KEY, Origin, Settings
 from etcdpy.utl.backup.flags import open_catalog, read_moment, read_timeline_id, write_result
-from etcdpy.utl.backup.outcome import bump_to, contents_of, describe_replay, safe_revision
+from etcdpy.utl.backup.outcome import bump_to, contents_of, describe_replay, recipients_of, safe_revision
 from etcdpy.utl.data_directory import create_data_directory
 from etcdpy.utl.database import REVISION_MAX
 from etcdpy.utl.snapshot import read_member_flags, write_member
@@ -62,7 +63,7 @@ def restore(arguments: Sequence[str], options: Options) -> None:
             outcome = describe_replay(catalog, replay, [_repetition_warning(one) for one in own])
             with contents_of(replay) as contents:
                 v2_rows = replay.state.backend.items(Bucket.V2)
-                write_member(contents, staging, cluster, bump_to(replay, revision), v2_rows)
+                write_member(contents, staging, cluster, bump_to(replay, revision), v2_rows, _notes(replay))
             bump = revision - replay.revision
             commands = (
                 {} if is_alone else _commands(url, options, timeline, replay.revision, replay.index, bump)
@@ -134,6 +135,12 @@ def _new_cluster(options: Options, replay: Replay, revision: int, *, is_alone: b
     own_part = os.urandom(8).hex() if is_alone else f"{replay.timeline.id}-{replay.index}-{revision}"
     token = f"{options.text('initial-cluster-token')}-{own_part}"
     return new_cluster(parse_initial_cluster(options.text("initial-cluster")), token, options.text("name"))
+
+
+def _notes(replay: Replay) -> list[tuple[bytes, bytes]]:
+    """Return the rows that tell the new member its parent timeline, and that its backup was encrypted."""
+    origin, settings = Origin(replay.timeline.id, replay.index), Settings(bool(recipients_of(replay)))
+    return [(ORIGIN_KEY, origin.encode()), (SETTINGS_KEY, settings.encode())]
 
 
 def _repetition_warning(timeline: TimelineCatalog) -> str:

@@ -1,0 +1,80 @@
+"""Decides when a member checks the archive, and remembers the damage until a new base has replaced it."""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.backup.archiver.checks import Checks
+from etcdpy.backup.archiver.tasks import Task, in_thread
+from etcdpy.backup.errors import BackupError
+
+if TYPE_CHECKING:
+    from etcdpy.backup.archiver.environment import Environment
+    from etcdpy.backup.archiver.report import Report
+    from etcdpy.backup.archiver.survey import Survey
+    from etcdpy.backup.archiver.tasks import Guard
+    from etcdpy.backup.format import Damage
+
+# A check that could not use the store is repeated after this share of the usual time.
+RETRY_SHARE = 1 / 60
+
+
+class Audit:
+    """The checks of one member: when it has found its timeline, then regularly, and after a repair.
+
+    Attributes:
+        damage: a file that the newest base does not replace.
+        damaged_at: when that was found, on the member's clock.
+    """
+
+    def __init__(self, environment: Environment, report: Report, guard: Guard) -> None:
+        self._environment = environment
+        self._member = member = environment.member
+        self._report = report
+        self._task = Task(member, guard)
+        self.reset()
+
+    def reset(self) -> None:
+        """Begin again, for another timeline."""
+        limits, member = self._environment.limits, self._member
+        self._checks = Checks(
+            self._environment.archive,
+            limits.read_requests_max,
+            limits.read_bytes_max,
+            lambda: member.is_stopped,
+        )
+        self.damage: Damage | None = None
+        self.damaged_at, self._due_at = math.inf, -math.inf
+
+    def tick(self, survey: Survey) -> None:
+        if survey.base is None or self.damage is not None or self._task.is_running:
+            return
+        if self._member.clock() >= self._due_at:
+            self._task.start(self._check(survey))
+
+    def add(self, damage: Damage) -> None:
+        """Record a damaged file."""
+        self._report.damage_found(damage)
+        if self.damage is None or self.damage.index < damage.index:
+            self.damage, self.damaged_at = damage, min(self.damaged_at, self._member.clock())
+
+    def base_found(self, survey: Survey) -> None:
+        if self.damage is not None and survey.base is not None and survey.base.index > self.damage.index:
+            self._report.damage_replaced(self.damage, survey.base)
+            self.reset()
+
+    async def _check(self, survey: Survey) -> None:
+        checks, check_s = self._checks, self._environment.limits.check_s
+        self._due_at = self._member.clock() + check_s
+        try:
+            damage = await in_thread(self._environment.worker, partial(checks.run, survey))
+        except BackupError as error:
+            self._due_at = min(self._due_at, self._member.clock() + RETRY_SHARE * check_s)
+            self._report.failed("check the archive", error)
+            return
+        if checks is self._checks:
+            self._report.checked(has_read_all=damage is None and checks.has_read_all)
+            if damage is not None:
+                self.add(damage)

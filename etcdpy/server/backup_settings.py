@@ -1,0 +1,105 @@
+"""Remembers how a member's data was backed up, and finds the protections that its settings have dropped.
+
+This is outside the package `backup`, which a member without `--backup-url` does not load. The rows are in the
+bucket `identity`, which is in no snapshot or hash.
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from etcdpy.backend import Bucket
+from etcdpy.metrics import labels
+from etcdpy.server.report.metric_names import family
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Iterator
+
+    from etcdpy.backend import Backend
+    from etcdpy.config.settings import Config
+    from etcdpy.metrics import Family
+
+PLACE_KEY: Final = b"backup_place"  # see `backup.archiver.notes`
+ORIGIN_KEY: Final = b"backup_origin"
+SETTINGS_KEY: Final = b"backup_settings"
+_ORIGIN: Final = Struct(">16sQ")
+_SETTINGS: Final = Struct(">?d")
+# The warning for each flag whose protection is lost.
+WARNINGS: Final = {
+    "backup-url": "no backup is made, although this member's data or settings had one; "
+    "set --backup-url, or --backup-url=none to confirm",
+    "backup-recipient": "the backup is not encrypted, although it was or should be; "
+    "set --backup-recipient, or --backup-recipient=none to confirm",
+    "backup-retention": "--backup-retention is no longer set, so its earlier value stays in use; "
+    "set it to that value or to a shorter one",
+}
+
+
+class Origin(NamedTuple):
+    """The entry of a timeline from which a data directory was restored."""
+
+    timeline_id: str
+    index: int  # type: ignore[assignment]  # hides the method of tuples
+
+    @classmethod
+    def read(cls, backend: Backend) -> Origin | None:
+        stored = backend.get(Bucket.IDENTITY, ORIGIN_KEY) or b""
+        if len(stored) != _ORIGIN.size:
+            return None
+        name, index = _ORIGIN.unpack(stored)
+        return cls(name.decode(errors="replace"), index)
+
+    def encode(self) -> bytes:
+        return _ORIGIN.pack(self.timeline_id.encode(), self.index)
+
+
+class Settings(NamedTuple):
+    """What a member expects of its backup until a flag says otherwise. A retention of 0 is unknown."""
+
+    is_encrypted: bool = False
+    retention_s: float = 0.0
+
+    @classmethod
+    def read(cls, backend: Backend) -> Settings:
+        stored = backend.get(Bucket.IDENTITY, SETTINGS_KEY) or b""
+        return cls(*_SETTINGS.unpack(stored)) if len(stored) == _SETTINGS.size else cls()
+
+    def encode(self) -> bytes:
+        return _SETTINGS.pack(*self)
+
+    def updated(self, config: Config) -> Settings:
+        """Return the settings after a start with a configuration."""
+        is_encrypted = bool(config.backup_recipient) or (
+            self.is_encrypted and "backup-recipient" not in config.declined
+        )
+        is_default = not config.is_set("backup-retention")
+        return Settings(is_encrypted, max(config.backup_retention_s, self.retention_s if is_default else 0))
+
+
+def lost_protections(config: Config, backend: Backend | None) -> Iterator[str]:
+    """Yield the flags that were forgotten or whose variables are empty. `backend` shows the former."""
+    if not config.backup_url:
+        had_backup = backend is not None and any(
+            backend.get(Bucket.IDENTITY, key) for key in (PLACE_KEY, ORIGIN_KEY)
+        )
+        names = ("backup-url", "backup-recipient", "backup-retention")
+        is_meant = "backup-url" in config.empty_variables or any(map(config.is_set, names))
+        if (had_backup or is_meant) and "backup-url" not in config.declined:
+            yield "backup-url"
+        return
+    settings = (Settings() if backend is None else Settings.read(backend)).updated(config)
+    if not config.backup_recipient and (
+        settings.is_encrypted or "backup-recipient" in config.empty_variables
+    ):
+        yield "backup-recipient"
+    if settings.retention_s > config.backup_retention_s:
+        yield "backup-retention"
+
+
+def protection_family(flags: Container[str]) -> Family:
+    """Return the metric that names the flags whose protection is lost."""
+    lost = family("etcdpy_backup_protection_lost")
+    for flag in WARNINGS:
+        lost.add(int(flag in flags), labels(flag=flag))
+    return lost
