@@ -68,6 +68,10 @@ def parse_metrics(text: str) -> Metrics:
         is_uploader=value("etcdpy_backup_uploader") > 0,
         gap_closed_at=value("etcdpy_backup_last_gap_timestamp_seconds") or None,
         pruning_failures=int(value("etcdpy_backup_pruning_failures")),
+        is_damaged=value("etcdpy_backup_damaged") > 0,
+        damage_found_at=value("etcdpy_backup_last_damage_timestamp_seconds") or None,
+        checked_at=value("etcdpy_backup_last_check_timestamp_seconds") or None,
+        read_at=value("etcdpy_backup_last_full_read_timestamp_seconds") or None,
     )
     sizes = {one.get("volume", ""): int(size) for one, size in series["etcdpy_volume_size_bytes"]}
     available = {one.get("volume", ""): int(free) for one, free in series["etcdpy_volume_available_bytes"]}
@@ -94,6 +98,9 @@ def parse_metrics(text: str) -> Metrics:
         volumes=tuple(Volume(name, sizes[name], free) for name, free in available.items() if name in sizes),
         flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},
         slowed_clients=int(value("etcdpy_clients_slowed")),
+        lost_backup_flags=tuple(
+            one.get("flag", "") for one, lost in series["etcdpy_backup_protection_lost"] if lost
+        ),
         backup=backup if series[_UNARCHIVED_AGE] else None,
     )
 

@@ -45,6 +45,9 @@ class Backup:
         unarchived_age_s: the age of the oldest entry that it has applied and that is not archived; 0 if none.
         gap_closed_at: when it last closed a gap, in seconds since 1970; None if not since its start.
         pruning_failures: its failed attempts in a row to remove old files.
+        is_damaged: it has found a missing or damaged file, which no base replaces yet.
+        damage_found_at: when such a file, or the loss of the whole archive, was last found.
+        checked_at, read_at: when it last checked the sizes and the contents of the files of the newest state.
     """
 
     unarchived_age_s: float = 0.0
@@ -52,6 +55,10 @@ class Backup:
     is_uploader: bool = False
     gap_closed_at: float | None = None
     pruning_failures: int = 0
+    is_damaged: bool = False
+    damage_found_at: float | None = None
+    checked_at: float | None = None
+    read_at: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +99,7 @@ class Metrics:
     volumes: tuple[Volume, ...] = ()
     flags: Mapping[str, str] = field(default_factory=dict)
     backup: Backup | None = None
+    lost_backup_flags: tuple[str, ...] = ()
     slowed_clients: int = 0
 
 

@@ -46,6 +46,10 @@ PAGES: Final = {
     "open-client-port": "users.md",
     "open-peer-port": "tls.md",
     "backup-lags": "alerts.md#etcdbackuplags",
+    "backup-damaged": "alerts.md#etcdbackupdamaged",
+    "backup-lost-files": "alerts.md#etcdbackuplostfiles",
+    "backup-unchecked": "alerts.md#etcdbackupfails",
+    "backup-protection-lost": "backup.md#if-a-flag-is-forgotten",
     "backup-gap": "alerts.md#etcdbackupfails",
     "backup-not-pruned": "alerts.md#etcdbackupnotpruned",
 }

@@ -368,7 +368,8 @@ def test_the_best_informed_member_tells_the_age_of_the_backup():
     assert (found.level, report_json(found)["unarchived_age_seconds"]) == (Level.HEALTHY, 3)
     assert "not archived is 3s old." in report_text(found, has_borders=False)
     assert found.notes[0].endswith("Uploads come from m1.")
-    assert report(archiving(1)).notes == ("The backup reaches revision 4990; no change is waiting.",)
+    (note,) = report(archiving(1)).notes
+    assert note == "The backup reaches revision 4990; no change is waiting. No member has checked its files."
     assert (report(member(1)).notes, report(member(1)).unarchived_age_s) == ((), None)
     assert codes(archiving(1, 60)) == ""
     (finding,) = report(archiving(1, 200), archiving(2, 125), member(3)).findings
@@ -389,6 +390,22 @@ def test_a_long_backup_interval_is_no_lag():
 
 def test_a_gap_in_the_backup_is_reported_for_a_day():
     assert [codes(archiving(1, gap_closed_at=NOW - hours * 3600)) for hours in (23, 25)] == ["backup-gap", ""]
+
+
+def test_one_member_that_finds_damage_outweighs_the_others():
+    found = report(archiving(1), archiving(2, is_damaged=True, damage_found_at=NOW), archiving(3))
+    assert [finding.code for finding in found.findings] == ["backup-damaged"]
+    assert found.notes[0].startswith("The backup is damaged.")
+    found_at = [NOW - hours * 3600 for hours in (23, 25)]
+    assert [codes(archiving(1, damage_found_at=one)) for one in found_at] == ["backup-lost-files", ""]
+
+
+def test_the_age_of_the_last_check_of_the_backup_is_shown():
+    assert "checked 1m0s ago, their contents not yet" in report(archiving(1, checked_at=NOW - 60)).notes[0]
+    assert [codes(archiving(1, checked_at=NOW - hours * 3600)) for hours in (2, 4)] == [
+        "",
+        "backup-unchecked",
+    ]
 
 
 def test_pruning_that_keeps_failing_is_reported():

@@ -18,10 +18,21 @@ if TYPE_CHECKING:
 UNARCHIVED_AGE_S_MAX: Final = 60
 # With a long --backup-interval, the limit is so many of them, as for the log line `backup is behind`.
 UNARCHIVED_INTERVALS_MAX: Final = 3
-# A gap cannot be repaired, so it is reported only for this time.
+# A gap and lost files cannot be repaired, so they are reported only for this time.
 GAP_REPORTED_S: Final = 24 * 3600
 # The limit of the alert EtcdBackupNotPruned. Pruning is tried each hour, and may meet a short outage.
 PRUNING_FAILURES_MAX: Final = 2
+# The limit of the alert EtcdBackupFails. Members check the archive each hour.
+UNCHECKED_S_MAX: Final = 3 * 3600
+# For each flag that a member has lost: the consequence, and how to confirm that it is intended.
+LOST_FLAGS: Final = {
+    "backup-url": ("it makes no backup", "--backup-url=none"),
+    "backup-recipient": (
+        "it writes no encrypted backup: a new timeline has all values and password hashes in plain text",
+        "--backup-recipient=none with a new --backup-url",
+    ),
+    "backup-retention": ("it keeps using the earlier value", "the shorter retention"),
+}
 
 
 def is_backup_learner(member: Member, seen: Observations) -> bool:
@@ -38,6 +49,8 @@ def unarchived_age_s(seen: Observations) -> int | None:
 
 def check_backup(seen: Observations) -> Iterator[Finding]:
     """Report an archive that is behind, that no member continues, that has a gap or is not pruned."""
+    yield from _check_files(seen)
+    yield from _check_flags(seen)
     current, age_s = _current_backups(seen), unarchived_age_s(seen)
     if age_s is not None and age_s > min(_age_limit_s(member) for member, _ in current):
         yield Finding(
@@ -85,11 +98,14 @@ def describe_backup(seen: Observations) -> Iterator[str]:
     if age_s is not None:
         revision = max(backup.archived_revision for _, backup in current)
         reach = f"The backup reaches revision {revision}" if revision else "The backup has no base yet"
-        if any(backup.unarchived_age_s == 0 for _, backup in current):
+        if any(backup.is_damaged for _, backup in current):
+            state = "The backup is damaged."
+        elif any(backup.unarchived_age_s == 0 for _, backup in current):
             state = f"{reach}; no change is waiting."
         else:
             state = f"{reach}; the oldest change that is not archived is {duration_text(age_s)} old."
         uploaders = [member for member, backup in current if backup.is_uploader]
+        state = f"{state} {_describe_checks([backup for _, backup in current], seen.now)}"
         yield f"{state} Uploads come from {_labels(uploaders)}." if uploaders else state
     for member in seen.members:
         if is_backup_learner(member, seen):
@@ -98,6 +114,71 @@ def describe_backup(seen: Observations) -> Iterator[str]:
                 "--max-learners, which is 1 by default, so no other member can join as a learner. Commands "
                 "with --cluster that learners refuse, such as `endpoint health` and `defrag`, fail on it."
             )
+
+
+def _check_files(seen: Observations) -> Iterator[Finding]:
+    """Report what the members' checks of the archive have found. One member that finds damage is enough."""
+    backups = [(member, member.backup) for member in seen.members if member.backup is not None]
+    if damaged := [member for member, backup in backups if backup.is_damaged]:
+        yield Finding(
+            Level.WARNING,
+            "backup-damaged",
+            f"A file of the backup is missing or damaged (found by {_labels(damaged)}), so the newest state "
+            "may not be restorable.",
+            "The members make a new base. If this stays, remove the cause in the log line `backup failed`, "
+            "and save a snapshot meanwhile. Delete nothing from the archive.",
+            tuple(member.id for member in damaged),
+        )
+    elif found := [
+        one for one, backup in backups if _is_younger(backup.damage_found_at, GAP_REPORTED_S, seen)
+    ]:
+        yield Finding(
+            Level.WARNING,
+            "backup-lost-files",
+            f"Within the last day, files of the backup or the whole archive were missing or damaged "
+            f"(reported by {_labels(found)}). Earlier moments may be lost.",
+            "Check that the archive's volume is mounted on each member: otherwise the new files are on the "
+            "member's own disk. `etcdpyutl backup list URL` shows what can be restored.",
+            tuple(member.id for member in found),
+        )
+    checked_at = max((backup.checked_at or 0 for _, backup in backups), default=0)
+    if checked_at and not _is_younger(checked_at, UNCHECKED_S_MAX, seen):
+        yield Finding(
+            Level.WARNING,
+            "backup-unchecked",
+            f"No member has been able to check the backup for {duration_text(round(seen.now - checked_at))}.",
+            "Check the store of --backup-url. The log line `backup failed` has the error, unless it hangs.",
+            tuple(member.id for member, _ in backups),
+        )
+
+
+def _check_flags(seen: Observations) -> Iterator[Finding]:
+    for flag, (consequence, confirmation) in LOST_FLAGS.items():
+        for member in seen.members:
+            if member.metrics is not None and flag in member.metrics.lost_backup_flags:
+                yield Finding(
+                    Level.WARNING,
+                    "backup-protection-lost",
+                    f"--{flag} of {member.label} was forgotten or is empty, so {consequence}.",
+                    f"Set --{flag} again, or {confirmation} if that is intended. Restart members one by one.",
+                    (member.id,),
+                )
+
+
+def _is_younger(time: float | None, age_s: float, seen: Observations) -> bool:
+    return time is not None and seen.now - time < age_s
+
+
+def _describe_checks(backups: list[Backup], now: float) -> str:
+    def ago(time: float) -> str:
+        return f"{duration_text(max(round(now - time), 0))} ago"
+
+    checked_at = max(backup.checked_at or 0 for backup in backups)
+    read_at = max(backup.read_at or 0 for backup in backups)
+    if not checked_at:
+        return "No member has checked its files."
+    contents = ago(read_at) if read_at else "not yet completely"
+    return f"The sizes of its newest files were checked {ago(checked_at)}, their contents {contents}."
 
 
 def _age_limit_s(member: Member) -> float:
