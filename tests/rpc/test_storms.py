@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 import ssl
 import threading
 from contextlib import asynccontextmanager, suppress
@@ -14,6 +15,7 @@ from etcdpy import embed
 from etcdpy.auth import passwords
 from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.rpc.port import tls_transport
 from etcdpy.server.scheduler import Scheduler
 from etcdpy.tls.contexts import ReloadingContext
 from tests.http2 import wire
@@ -179,13 +181,16 @@ class Handshakes:
         for callback in held:
             callback()
 
-    async def send_hello(self, listeners):
-        """Connect, and return when the server has read the ClientHello."""
+    def hello(self):
         outgoing = ssl.MemoryBIO()
         with suppress(ssl.SSLWantReadError):
             self.authority.trust().wrap_bio(ssl.MemoryBIO(), outgoing, False, "localhost").do_handshake()
+        return outgoing.read()
+
+    async def send_hello(self, listeners):
+        """Connect, and return when the server has read the ClientHello."""
         peer = await Peer.connect(listeners.urls[0])
-        peer.write(outgoing.read())
+        peer.write(self.hello())
         for _ in range(10):
             await asyncio.sleep(0)
         return peer
@@ -202,6 +207,21 @@ async def test_handshakes_of_clients_that_have_gone_do_not_begin(tmp_path, monke
         handshakes.resume()
         assert await peers[9].read(1) == b"\x16"
         assert handshakes.begun == 1
+
+
+@on_both_loops
+async def test_clients_that_have_left_the_kernels_queue_cost_few_handshakes(tmp_path, monkeypatch):
+    monkeypatch.setattr(tls_transport, "ACCEPT_S", 60.0)
+    handshakes = Handshakes(tmp_path, monkeypatch)
+    handshakes.member.work = Scheduler(asyncio.get_running_loop().call_soon)
+    async with handshakes.port as listeners:
+        hello = handshakes.hello()
+        for _ in range(100):  # the event loop does not run meanwhile
+            with socket.create_connection(("127.0.0.1", int(listeners.urls[0].rpartition(":")[2]))) as gone:
+                gone.sendall(hello)
+        peer = await handshakes.send_hello(listeners)
+        assert await peer.read(1) == b"\x16"
+        assert handshakes.begun <= 5
 
 
 @on_both_loops

@@ -38,7 +38,8 @@ if TYPE_CHECKING:
 
 # gRPC messages may exceed --max-request-bytes by this. The member then refuses them with etcd's error.
 GRPC_OVERHEAD_BYTES = 512 * 1024
-BACKLOG = 1024
+# The default of Linux's limit, which Go uses. Beyond it, clients wait a second or more for each retry.
+BACKLOG = 4096
 # What a client may send on a stream before the server has admitted its request; as in etcd.
 FIRST_WINDOW_BYTES = 65_535
 # Least memory for requests and for responses, even on the smallest machine.

@@ -30,6 +30,9 @@ if TYPE_CHECKING:
 
 # Rejections logged per second. Anyone can cause them, so they must not fill the log.
 REJECTIONS_LOGGED_PER_S = 10
+# uvloop accepts one connection per iteration. With a handshake in each iteration, a storm would wait in the
+# kernel's queue, oldest first and with the clients that have gone. So accepting has priority for this time.
+ACCEPT_S = 0.003
 RECORD_BYTES = 16 * 1024
 # Encryption may make the content of a record longer by this.
 RECORD_OVERHEAD_BYTES = 2048
@@ -51,9 +54,11 @@ class TlsListener:
         self.waiting: CallerQueue[TlsTransport] = CallerQueue(port.loop.time)
         """Connections whose ClientHello has not been answered."""
         self._is_scheduled = False
+        self._has_accepted = False
 
     def new_transport(self) -> TlsTransport:
         """Return the protocol of a new connection; the factory for `create_server`."""
+        self._has_accepted = True
         return TlsTransport(self)
 
     def enqueue(self, transport: TlsTransport) -> None:
@@ -61,17 +66,31 @@ class TlsListener:
         peer = transport.get_extra_info("peername")
         self.waiting.add(transport, peer[0] if isinstance(peer, tuple) else "")
         if not self._is_scheduled:
-            self._is_scheduled = True
+            self._schedule()
+
+    def _schedule(self) -> None:
+        self._is_scheduled = True
+        self.port.loop.call_soon(self._accept_others, None)
+
+    def _accept_others(self, until: float | None) -> None:
+        """Delay the next handshake while connections arrive, for at most `ACCEPT_S`."""
+        loop = self.port.loop
+        until = until or loop.time() + ACCEPT_S
+        if self._has_accepted and loop.time() < until:
+            self._has_accepted = False
+            loop.call_soon(self._accept_others, until)
+        else:
             self.port.work.run(self._start_next)
 
     def _start_next(self) -> None:
         """Start one handshake. All of them together have only one step in the scheduler."""
-        transport = self.waiting.take() if self.waiting else None
-        self._is_scheduled = bool(self.waiting)
-        if self._is_scheduled:
-            self.port.work.add(self._start_next)
-        if transport is not None:
-            transport.start_handshake()
+        try:
+            if self.waiting:
+                self.waiting.take().start_handshake()
+        finally:
+            self._is_scheduled = False
+            if self.waiting:
+                self._schedule()
 
     def reject(self, peer: object, reason: str) -> None:
         """Log why a client was rejected."""
