@@ -222,9 +222,12 @@ class HttpClient:
             except OverflowError:
                 raise OSError(f"address {port}: invalid port") from None
             else:
+                errors.clear()  # their tracebacks refer to this frame
                 return protocol
         # A refusal says more than an address of a family that this machine does not have.
-        raise next((error for error in errors if isinstance(error, ConnectionRefusedError)), errors[0])
+        errors.sort(key=lambda error: not isinstance(error, ConnectionRefusedError))
+        del errors[1:]
+        raise errors.pop()
 
     def _release(self, url: str, connection: _ClientConnection) -> None:
         """Keep a connection for the next request, or close it if its response is incomplete."""
@@ -279,13 +282,17 @@ class _ClientConnection(FlowControl):
         self._bytes_max = RESPONSE_BYTES_MAX
         self.received_at = self._loop.time()
         self.completed = self._loop.create_future()
-        # Retrieve the exception, so that asyncio does not log it if the future is never awaited.
-        self.completed.add_done_callback(lambda done: done.cancelled() or done.exception())
+        self._error: BaseException | None = None
         self.status = 0
         self.is_reusable = False
 
     def response(self) -> ClientResponse:
-        """Return the complete response."""
+        """Return the complete response, or raise the error that has ended it."""
+        if self._error is not None:
+            try:
+                raise self._error
+            finally:
+                self._error = None  # its traceback refers to this connection
         return ClientResponse(self.status, self._headers, b"".join(self._pieces))
 
     # Called by the parser.
@@ -345,11 +352,10 @@ class _ClientConnection(FlowControl):
     def _complete(self, error: BaseException | None = None) -> None:
         if self.completed.done():
             return
-        if error is None:
-            self.completed.set_result(None)
-        else:
+        if error is not None:
             self.is_reusable = False
-            self.completed.set_exception(error)
+            self._error = error
+        self.completed.set_result(None)
 
     def abort(self) -> None:
         """Close immediately."""
@@ -365,6 +371,7 @@ class _ClientConnection(FlowControl):
         self.is_reusable = False
         if hasattr(self, "completed"):
             self._complete_at_close(error)
+            del self._parser  # it refers to this connection
 
     def _complete_at_close(self, error: Exception | None) -> None:
         has_length = "content-length" in self._headers or "transfer-encoding" in self._headers
@@ -387,7 +394,6 @@ class _ClientConnection(FlowControl):
             if left <= 0:
                 raise TimeoutError(f"nothing received for {seconds:g} s")
             await asyncio.wait([self.completed], timeout=left)
-        self.completed.result()
 
 
 def _dial_address(url: str) -> str:

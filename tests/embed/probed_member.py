@@ -10,6 +10,8 @@ import gc
 import json
 import sys
 from collections import Counter
+from itertools import chain
+from operator import call
 from threading import Thread
 
 from etcdpy import cli
@@ -56,7 +58,9 @@ def report() -> dict[str, object]:
     cycles = describe_cycles(gc.garbage)
     gc.garbage.clear()
     gc.collect()
-    return {"cycles": cycles, "objects": Counter(type(one).__qualname__ for one in gc.get_objects())}
+    # In one call, so that no thread runs meanwhile: a tuple under construction must have a single reference.
+    types = list(map(type, chain.from_iterable(map(call, [gc.get_objects]))))
+    return {"cycles": cycles, "objects": Counter(one.__qualname__ for one in types)}
 
 
 def serve_reports() -> None:

@@ -6,6 +6,7 @@ A member collects rarely, and a reference cycle can hold OpenSSL's buffers, whic
 from __future__ import annotations
 
 import json
+import socket
 import subprocess
 import sys
 from collections import Counter
@@ -22,7 +23,7 @@ from tests.embed.visits import AUTH, KV, LEASE, Target
 from tests.rpc.listening import run_on
 from tests.support.groups import sized
 from tests.support.pki import Authority
-from tests.support.waiting import eventually
+from tests.support.waiting import SECONDS_MAX, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -130,6 +131,17 @@ async def visit(targets: list[Target]) -> None:
             await visits.logins(target)
 
 
+def lose_peer(lost: ProbedMember, survivor: ProbedMember) -> None:
+    """Let the survivor lose its streams, and fail to open new ones."""
+    lost.process.kill()
+    lost.process.wait()
+    with socket.create_server(("127.0.0.1", int(lost.target.peer_url.rpartition(":")[2]))) as listener:
+        listener.settimeout(SECONDS_MAX)
+        for _ in range(4):
+            listener.accept()[0].close()
+    survivor.count_objects()
+
+
 def test_ended_connections_and_calls_leave_no_cycles_and_no_objects(members: list[ProbedMember]) -> None:
     targets = [member.target for member in members]
     run_on("uvloop", lambda: fill(targets[0]))
@@ -144,5 +156,6 @@ def test_ended_connections_and_calls_leave_no_cycles_and_no_objects(members: lis
         run_on("uvloop", lambda: visit(targets))
 
     eventually(lambda: [member.growth() for member in members] == [{}, {}])
+    lose_peer(*members)
     cycles = sorted({cycle for member in members for cycle in member.cycles})
     assert not cycles, "\n".join(cycles)
