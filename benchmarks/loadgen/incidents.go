@@ -25,7 +25,7 @@ const (
 	reportTimeout = 15 * time.Second
 )
 
-// fillOperation returns the operation that -op names, or nil if it is none of this file.
+// fillOperation returns the operation that -op names, or nil if it is none of this file or storms.go.
 func fillOperation(s settings) operation {
 	switch s.operation {
 	case "batch":
@@ -57,7 +57,7 @@ func fillOperation(s settings) operation {
 			return err
 		}
 	}
-	return nil
+	return stormOperation(s)
 }
 
 // suffering is the worst that the probes of one kind have seen since the last report.
