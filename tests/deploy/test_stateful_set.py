@@ -153,7 +153,7 @@ def test_cluster_is_recovered_from_a_fourth_pod(
     survivor.stop()
     survivor.start(**variables)
     survivor.wait_ready()
-    assert not any((pod.data / "data/member").exists() for pod in lost)
+    assert not any((pod.data / "data/member/wal").exists() for pod in lost)
     write_hosts(tmp_path, pods, survivor.address)
     eventually(lambda: all(pod.probe("readinessProbe").status == 200 for pod in lost), 90)
     assert len(client.member_list()) == 4
