@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -20,11 +20,11 @@ from etcdpy.client.errors import (
 from etcdpy.client.settings import BadEndpoint
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.sync_transport import SyncTransport
-from etcdpy.cluster.founding import FOUNDING_PATH
 from etcdpy.doctor import threads
 from etcdpy.doctor.causes import Cause, Failure
 from etcdpy.doctor.certificates import certificates_in
-from etcdpy.doctor.observations import Contact, Member, Observations, PeerAnswer
+from etcdpy.doctor.observations import Contact, Member, Observations
+from etcdpy.doctor.peer_ports import ask_peer_port, is_at_other_server
 from etcdpy.doctor.sockets import is_local, unix_s
 from etcdpy.doctor.sources import AUTH_ERRORS, RemoteSource
 from etcdpy.doctor.visits import Visit, error_text, hash_all, hash_if_cheap
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
     from etcdpy.client.settings import Settings
     from etcdpy.doctor.observations import Hash, Port
+    from etcdpy.doctor.sockets import Dialer
     from etcdpy.doctor.sources import Access, Source
     from etcdpy.proto import rpc_pb2 as pb
 
@@ -192,6 +193,8 @@ class _Examination:
     ) -> Member:
         visit = self._found[listed.ID]
         is_silent = visit is None or visit.contact.failure is not None
+        metrics = None if visit is None else visit.contact.metrics
+        dialers = self._peer_dialers(listed)
         return Member(
             id=listed.ID,
             name=listed.name,
@@ -200,30 +203,19 @@ class _Examination:
             client_urls=tuple(listed.clientURLs),
             contact=None if visit is None else visit.contact,
             peer_ports=ports,
-            peer_answer=self._ask_peer_port(listed) if is_silent else None,
+            peer_answer=ask_peer_port(dialers) if is_silent else None,
+            has_foreign_peer_url=is_at_other_server(dialers, metrics, self._cluster_id),
             hash=None if visit is None else hashes.get(visit),
         )
 
-    def _ask_peer_port(self, member: pb.Member) -> PeerAnswer | None:
-        """Find out whether the process of a member runs. One that waits serves only its peer port."""
+    def _peer_dialers(self, member: pb.Member) -> list[Dialer]:
+        """Return a dialer for each valid peer URL, unless it is local to another machine."""
         is_here = any(is_local(visit.contact.url) for visit in self._given)
-
-        def ask(url: str) -> PeerAnswer | None:
-            try:
-                dialer = self._access.dialer(url)
-                if is_local(url) and not is_here:
-                    return None
-                if dialer.is_secure:  # only members may ask more
-                    return PeerAnswer() if dialer.inspect(as_stranger=True) else None
-                try:
-                    return PeerAnswer(cluster_id=dialer.get("/members", dialer.timeout_s).cluster_id)
-                except ConnectionError:  # a member without data closes all other requests
-                    dialer.get(FOUNDING_PATH, dialer.timeout_s)
-                    return PeerAnswer(is_empty=True)
-            except (BadEndpoint, OSError):
-                return None
-
-        return next(filter(None, threads.map_at_once(ask, member.peerURLs)), None)
+        dialers = []
+        for url in member.peerURLs:
+            with suppress(BadEndpoint):
+                dialers += [self._access.dialer(url)] if is_here or not is_local(url) else []
+        return dialers
 
     def _inspect_all_peer_ports(self, listed: Sequence[pb.Member]) -> dict[int, dict[str, Port | None]]:
         ports = threads.map_at_once(self._inspect_peer_ports, listed)

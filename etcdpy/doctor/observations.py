@@ -231,6 +231,7 @@ class Member:
     Attributes:
         peer_ports: by peer URL with TLS; None if there was no handshake.
         peer_answer: None if nothing responds at its peer URLs, or if it responds to clients.
+        has_foreign_peer_url: another server responds at its peer URLs.
         hash: a text says why there is none. None if it was not requested.
     """
 
@@ -242,6 +243,7 @@ class Member:
     contact: Contact | None = None
     peer_ports: Mapping[str, Port | None] = field(default_factory=dict)
     peer_answer: PeerAnswer | None = None
+    has_foreign_peer_url: bool = False
     hash: Hash | str | None = None
 
     @property

@@ -32,6 +32,10 @@ _CLUSTER_ID: Final = re.compile(rb"^x-etcd-cluster-id: *([0-9a-f]{1,16})", re.IG
 _DATE: Final = re.compile(rb"^date: *(.*)$", re.IGNORECASE | re.MULTILINE)
 
 
+class PageNotFound(ConnectionError):
+    """The server has responded with the HTTP status 404."""
+
+
 @dataclass(frozen=True, slots=True)
 class Page:
     """The body of an HTTP response, the server's clock, and the cluster that a peer port names."""
@@ -142,7 +146,8 @@ class Dialer:
         if status is None:
             raise ConnectionError("this port serves no HTTP")
         if status[1] != b"200":
-            raise ConnectionError(f"{path} has the HTTP status {status[1].decode()}")
+            kind = PageNotFound if status[1] == b"404" else ConnectionError
+            raise kind(f"{path} has the HTTP status {status[1].decode()}")
         date = _parse_date(head)
         # The date was taken between these two times, and its fraction of a second was dropped.
         clock = None if date is None else ClockOffset(date - received_at, date + 1 - sent_at)

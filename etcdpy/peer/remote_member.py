@@ -360,7 +360,7 @@ class RemoteMember:
             elif is_accepted and answer.status != 404:
                 peer = f"{self.member_id:x}"
                 self._log.warn("peer refused a stream", peer=peer, status=answer.status, text=answer.text)
-            self._deactivate(f"stream {kind} was refused")  # as in etcd; the URL may lead to another server
+            self._deactivate(f"stream {kind} was refused")  # the URL may lead to another server
         except Exception as error:  # noqa: BLE001  # the stream is opened again after any failure
             if not isinstance(error, OSError):  # etcd does not count lost connections as receive failures
                 self._metrics.received_failures += 1

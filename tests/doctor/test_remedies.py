@@ -60,7 +60,7 @@ class Patient:
         directory = self.cluster.directory / member.name
         shutil.move(directory, f"{directory}.old")
         self.cluster.own_flags[member.name] = [f"--join={survivor.url}"]
-        self.cluster.start_member(member)
+        self.cluster.launch(member)
 
 
 @pytest.fixture
@@ -193,7 +193,7 @@ def test_a_split_cluster_is_united_with_the_writes_of_both_sides(own_stage):
     patient.write()
     patient.examine("split-cluster force-flag")
     for key in patient.written:
-        if patient.client.get(key) is None:
+        if patient.client.get(key).value is None:
             patient.client.put(key, own_stage.client(forced).get(key).value)
     patient.replace(forced, patient.first)
     patient.check_cured()

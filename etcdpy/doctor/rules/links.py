@@ -21,6 +21,8 @@ FAILURES_MAX: Final = 4
 
 def dials(one: Member, other: Member) -> bool | None:
     """Return whether the first member reaches the peer port of the second; None without its metrics."""
+    if other.has_foreign_peer_url:
+        return False
     return None if one.metrics is None else other.id in one.metrics.connected_peers
 
 

@@ -1,0 +1,51 @@
+"""Finds out what runs at the peer URLs of a member. Nothing of the client is shown there."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from etcdpy.cluster.founding import FOUNDING_PATH
+from etcdpy.doctor import threads
+from etcdpy.doctor.observations import PeerAnswer
+from etcdpy.doctor.sockets import PageNotFound
+
+if TYPE_CHECKING:
+    from etcdpy.doctor.observations import Metrics
+    from etcdpy.doctor.sockets import Dialer
+
+
+def ask_peer_port(dialers: list[Dialer]) -> PeerAnswer | None:
+    """Return what shows that the process of a member runs. One that waits serves only its peer port."""
+    return next(filter(None, threads.map_at_once(_ask, dialers)), None)
+
+
+def _ask(dialer: Dialer) -> PeerAnswer | None:
+    try:
+        if dialer.is_secure:  # only members may ask more
+            return PeerAnswer() if dialer.inspect(as_stranger=True) else None
+        try:
+            return PeerAnswer(cluster_id=dialer.get("/members", dialer.timeout_s).cluster_id)
+        except ConnectionError:  # a member without data closes all other requests
+            dialer.get(FOUNDING_PATH, dialer.timeout_s)
+            return PeerAnswer(is_empty=True)
+    except OSError:
+        return None
+
+
+def is_at_other_server(dialers: list[Dialer], metrics: Metrics | None, cluster_id: int) -> bool:
+    """Return whether all peer URLs lead to other servers. etcd and c9dae859 count those as connected.
+
+    A URL is tried only if the member listens on another port, because a firewall can make that take long.
+    """
+    listening = metrics.flags.get("listen-peer-urls", "") if metrics else ""
+    ports = {url.rpartition(":")[2] for url in listening.split(",")}
+    if not listening or any(one.is_secure or str(one.endpoint.port) in ports for one in dialers):
+        return False
+
+    def is_other(dialer: Dialer) -> bool:
+        try:
+            return dialer.get("/members", dialer.timeout_s).cluster_id != cluster_id
+        except OSError as error:
+            return isinstance(error, PageNotFound)
+
+    return bool(dialers and cluster_id) and all(threads.map_at_once(is_other, dialers))
