@@ -227,7 +227,8 @@ def test_writes_succeed_after_a_nospace_alarm_is_disarmed(etcdctl: Etcdctl, clus
     revision = json.loads(etcdctl("get nothing -w json"))["header"]["revision"]
     etcdctl(f"compaction --physical {revision}")
     eventually(lambda: defragment_all(etcdctl, cluster))
-    assert "alarm:NOSPACE" in etcdctl("alarm disarm")
+    if "alarm:NOSPACE" not in etcdctl("alarm disarm"):  # on a slow machine, the members are faster
+        assert any("cleared this member's NOSPACE" in one.log_tail(200) for one in cluster.members)
     eventually(lambda: etcdctl("alarm list") == "")
     etcdctl("put more x")
 

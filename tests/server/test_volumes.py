@@ -150,7 +150,8 @@ def test_a_short_volume_keeps_only_the_log_that_a_start_and_the_backup_need() ->
     process.runtime.storage.unarchived_index = 0
     cluster.put(b"key")  # the last segment may have been begun by the snapshot's record
     cluster.run_for(1)
-    assert before > held > segments(process) == 1
+    assert before > held > 2
+    assert segments(process) == 1
     revision = process.member.state.store.revision
     assert cluster.restart(process).member.state.store.revision == revision
 
@@ -159,9 +160,9 @@ def test_a_short_volume_keeps_only_the_log_that_a_start_and_the_backup_need() ->
 def test_history_leaves_a_third_of_the_volume_to_the_defragmentation(keys: int, is_limited: bool) -> None:
     cluster = SpaceCluster()
     for process in cluster.processes:
-        process.machine.volumes = dict.fromkeys(("snap", "wal"), Volume(1, 30 * MB, 30 * MB))
+        process.machine.volumes = dict.fromkeys(("snap", "wal"), Volume(1, 12 * MB, 12 * MB))
     for number in range(25):
-        cluster.put(b"key%d" % (number % keys), bytes(MB))
+        cluster.put(b"key%d" % (number % keys), bytes(400_000))
     cluster.run_for(5)
     assert bool(cluster.alarms()) == is_limited
     cluster.compact()
