@@ -314,7 +314,7 @@ class TimelineCatalog:
             except DamagedError as error:
                 self.exclude(error)
         for damage in [base.damage for base in self.bases if base.damage is not None]:
-            if self._is_in_use(damage.name):
+            if self._is_affected_by(damage.name):
                 self.exclude(DamagedError(damage.name, f"{damage.problem}, as a member has found"))
         self.check_headers(after_index=self.bases[-1].index if self.bases and self._is_long else 0)
 
@@ -428,11 +428,13 @@ class TimelineCatalog:
             CHECKED_REMOTE_MAX if self.archive.store.is_remote else CHECKED_LOCAL_MAX
         )
 
-    def _is_in_use(self, name: str) -> bool:
-        """Return whether a name is that of a listed segment or of a file of a usable base."""
+    def _is_affected_by(self, name: str) -> bool:
+        """Return whether a name means a listed segment, a file of a usable base, or a lost manifest."""
         folder, _, last = name.rpartition("/")
         if folder == names.log_folder(self.id) and names.SEGMENT.fullmatch(last):
             return self.size_of(int(last)) > 0
+        if names.MANIFEST.fullmatch(last):
+            return all(name != base.name for base in self.bases)
         return any(name == base.name_of(file) for base in self.bases for file in base.files)
 
     def _follow(

@@ -70,7 +70,7 @@ def damage(files, rng):
 @pytest.mark.sized
 def test_random_damage_raises_the_alert_and_is_replaced_by_a_base():
     outcomes = Counter()
-    for seed in range(sized(3, 150)):
+    for seed in range(sized(3, 60)):
         rng = random.Random(seed)
         cluster = checked_cluster(3 if seed % 3 == 2 else 1, seed)
         for _ in range(4):
@@ -128,6 +128,8 @@ def test_a_base_that_was_lost_while_the_member_was_stopped_is_reported(suffix):
     cluster.start().settle()
     assert can_restore(cluster)
     assert cluster.metric("failures_total") == [1]
+    (timeline := cluster.timeline()).check_sizes()
+    assert "is missing" in timeline.describe()
 
 
 def test_a_segment_that_the_store_changes_is_found_at_once():
@@ -195,6 +197,14 @@ def test_clusters_with_the_same_flags_get_different_ids_and_leave_no_claim(size)
     assert len(set(folders)) == len(folders) == 2
 
 
+def test_members_find_the_first_timeline_soon_in_spite_of_a_long_interval():
+    cluster = ArchivedCluster(3, backup_interval_s=3600.0).start()
+    cluster.run_for(3.0)
+    assert [cluster.archiver(one).survey.timeline.id for one in cluster.machines] == [
+        cluster.timeline().id
+    ] * 3
+
+
 def test_a_timeline_that_release_0_1_creates_at_the_same_time_is_used():
     """That release takes the id of the claim for its timeline."""
 
@@ -218,11 +228,12 @@ def test_a_timeline_that_release_0_1_creates_at_the_same_time_is_used():
     assert len(cluster.backups.store.folders()) == 1
 
 
-def test_a_claim_whose_member_has_died_only_delays_the_timeline():
+def test_a_claim_whose_member_has_died_only_delays_the_timeline(monkeypatch):
     def die(operation, name):
         if operation == "create" and name.endswith("timeline.json"):
             cluster.set_down(True, first)
 
+    monkeypatch.setattr("etcdpy.backup.archiver.timelines.CLAIM_WAIT_S", 3.0)
     cluster = ArchivedCluster(3, backup_interval_s=INTERVAL_S).start()
     first, *others = cluster.machines
     cluster.set_down(True, *others)

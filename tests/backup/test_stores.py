@@ -110,6 +110,7 @@ def test_an_encrypted_archive_with_a_base_of_several_parts_is_pruned_under_a_fol
 
 
 @ON_S3
+@pytest.mark.slow
 def test_a_listing_of_several_pages_is_complete(s3):
     history, count = History(open_store(s3.url("pages"))), 1100
     history.base(5)

@@ -23,7 +23,7 @@ from etcdpy.backup.archiver.notes import Place
 from etcdpy.backup.archiver.report import Report
 from etcdpy.backup.archiver.survey import End, Survey, look
 from etcdpy.backup.archiver.tasks import Guard, Task, in_thread
-from etcdpy.backup.archiver.timelines import Timelines
+from etcdpy.backup.archiver.timelines import ClaimPending, Timelines
 from etcdpy.backup.archiver.upkeep import Upkeep
 from etcdpy.backup.archiver.wall_clock import WallClock
 from etcdpy.backup.errors import BackupError, DamagedError
@@ -46,6 +46,7 @@ LEADER_AGE = 1.25
 MEMBER_AGES = (1.35, 1.45, 1.5, 1.55)
 RETRY = 0.4
 LIST_EVERY = 12
+CLAIM_RETRY_S = 1.0
 # Intervals for which a member waits for the others before it closes a gap or makes the first base.
 PATIENCE = 2
 # A member also takes over when its backlog has this share of its memory, because the disk is slower.
@@ -296,7 +297,10 @@ class Archiver:
         try:
             await self._round()
         except (BackupError, NotReady) as error:
-            self._retry_at = max(self._retry_at, clock() + RETRY * self._environment.interval_s)
+            pause_s = RETRY * self._environment.interval_s
+            if isinstance(error, ClaimPending):
+                pause_s = min(pause_s, CLAIM_RETRY_S)
+            self._retry_at = max(self._retry_at, clock() + pause_s)
             self._list_at = -math.inf
             has_failed = not self._upkeep.is_making_base
             if isinstance(error, BackupError):

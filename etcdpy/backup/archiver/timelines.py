@@ -39,10 +39,16 @@ RESTORED = "a restore"
 LOST = "the earlier timeline was missing or damaged"
 # A claim outlives the creation by this time, for a member of release 0.1 that has listed the archive before.
 CLAIM_S = 3.0
+# How long a member waits for the timeline of another one's claim. That member may have died.
+CLAIM_WAIT_S = 30.0
 # Intervals for which a member that cannot compare a timeline waits for another member to continue it.
 UNCERTAIN_INTERVALS = 4
 # The wait is longer by this factor while the timeline grows: the other member may be uploading a backlog.
 MOVING_FACTOR = 10
+
+
+class ClaimPending(NotReady):
+    """Another member is creating the timeline. That takes a moment, whatever the interval is."""
 
 
 class Timelines:
@@ -64,6 +70,7 @@ class Timelines:
         self.release_at = math.inf
         self._claim: Timeline | None = None  # the one that this member has tried to create
         self._claims: list[Timeline] = []  # those in the last listing
+        self._claims_seen_at: dict[Timeline, float] = {}
         self._lost_id = ""  # the timeline that was reported as missing
         self._was_alone = len(member.state.membership.members) == 1
         self._is_forced = member.config.force_new_cluster
@@ -86,7 +93,8 @@ class Timelines:
                 self._claim, self._lost_id = None, ""
                 self.release_at = self._member.clock() + CLAIM_S if self._claims else math.inf
                 return found
-            self._wait_for_others(uncertain + [0 for one in listing.claims if one != self._claim])
+            self._wait_for_claims()
+            self._wait_for_others(uncertain)
             await self._create(listing, start)
         raise NotReady
 
@@ -204,6 +212,14 @@ class Timelines:
         """
         place = self._backlog.notes.place
         return place is not None and timeline.created_ns < place.created_ns
+
+    def _wait_for_claims(self) -> None:
+        """Raise ClaimPending for a while if another member is about to create the timeline."""
+        now, before = self._member.clock(), self._claims_seen_at
+        self._claims_seen_at = {one: before.get(one, now) for one in self._claims if one != self._claim}
+        is_alone = len(self._member.state.membership.members) == 1
+        if not is_alone and any(now - since < CLAIM_WAIT_S for since in self._claims_seen_at.values()):
+            raise ClaimPending
 
     def _wait_for_others(self, ends: list[int]) -> None:
         """Raise NotReady for a while if there are timelines that this member cannot compare with its log.

@@ -32,6 +32,8 @@ LOG_FACTOR = 2
 BASE_PAUSE = 12
 # The pause after a failed base doubles from one interval up to this.
 RETRY_S_MAX = 300.0
+# Requests that wait for the next base, which serves them all. Their callers may have gone.
+REQUESTS_MAX = 64
 # If the wall clock jumps ahead by more than `JUMP_S_MAX`, pruning ignores that for `JUMP_IGNORED_S`.
 JUMP_S_MAX = 60
 JUMP_IGNORED_S = 24 * 3600.0
@@ -113,7 +115,10 @@ class Upkeep:
 
     def request(self, done: BaseCallback) -> None:
         """Make a base that begins after this call, on any member. `done` receives it or the error."""
-        self._requests.append(done)
+        if len(self._requests) >= REQUESTS_MAX:
+            done(BackupError("too many requests wait for a base; the store may hang"))
+        else:
+            self._requests.append(done)
 
     def serve_requests(self, survey: Survey, damage: Damage | None) -> None:
         if self._requests and not self._base_task.is_running:
