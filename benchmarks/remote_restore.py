@@ -9,6 +9,7 @@ from the middle of the log on. The exit code is 1 if a restore fails, or if the 
 from __future__ import annotations
 
 import argparse
+import os
 import subprocess
 import sys
 import tempfile
@@ -28,7 +29,7 @@ SECONDS_MAX = 30
 
 
 def measure(files: dict[str, bytes], data_dir: Path, latency_s: float, outage_s: float) -> dict[str, float]:
-    """Return the duration of a restore and its number of requests."""
+    """Return the duration of a restore, its CPU time and its number of requests."""
     outage_end: list[float] = []
 
     def maybe_fail(_name: str) -> int | None:
@@ -39,9 +40,14 @@ def measure(files: dict[str, bytes], data_dir: Path, latency_s: float, outage_s:
     with serving(files) as server:
         server.latency_s, server.before = latency_s, maybe_fail
         command = [sys.executable, "-m", "etcdpy.utl.main", "backup", "restore", server.url]
-        began = time.perf_counter()
+        began, cpu_began = time.perf_counter(), sum(os.times()[2:4])
         subprocess.run([*command, f"--data-dir={data_dir}"], check=True, stdout=subprocess.DEVNULL)
-        return {"seconds": round(time.perf_counter() - began, 1), "requests": len(server.requests)}
+        seconds, cpu_seconds = time.perf_counter() - began, sum(os.times()[2:4]) - cpu_began
+        return {
+            "seconds": round(seconds, 1),
+            "cpu_seconds": round(cpu_seconds, 1),
+            "requests": len(server.requests),
+        }
 
 
 def main() -> int:
