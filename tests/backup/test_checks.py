@@ -228,7 +228,8 @@ def test_a_timeline_that_release_0_1_creates_at_the_same_time_is_used():
     assert len(cluster.backups.store.folders()) == 1
 
 
-def test_a_claim_whose_member_has_died_only_delays_the_timeline(monkeypatch):
+@pytest.mark.parametrize("has_died", [True, False])
+def test_members_wait_a_while_for_the_timeline_of_a_claim(monkeypatch, has_died):
     def die(operation, name):
         if operation == "create" and name.endswith("timeline.json"):
             cluster.set_down(True, first)
@@ -241,11 +242,17 @@ def test_a_claim_whose_member_has_died_only_delays_the_timeline(monkeypatch):
     cluster.run_for(1.0)
     (claim,) = cluster.backups.store.folders()
     assert Catalog(Archive(cluster.backups.store)).timelines == []
-    first.crash()
+    claimed_id = Archive(cluster.backups.store).read_timeline(claim).parent
     cluster.set_down(False, *others)
+    cluster.run_for(2.0)
+    if has_died:
+        first.crash()
+    cluster.backups.stores[first.id].after = None
+    cluster.set_down(False)
     cluster.settle()
     cluster.run_for(5.0)
-    assert cluster.backups.store.folders() == [cluster.timeline().id] != [claim]
+    assert cluster.backups.store.folders() == [cluster.timeline().id]
+    assert (cluster.timeline().id != claimed_id) == has_died
 
 
 @pytest.mark.parametrize("size", [1, 3])
