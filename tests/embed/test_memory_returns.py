@@ -33,6 +33,8 @@ KEPT = {"Entry", "Event", "NodeView", "AuthInfo", "CompactionHash", "Route"}
 # Pools and timers hold a few objects. A round has about 100 connections and 200 calls for each member, and
 # the long form has enough rounds to show a leak in a single one of them.
 SLACK_OBJECTS = 40
+# Each batch of the backend that is being flushed has an overlay and three lists for each bucket.
+SLACK = {"Overlay": 100, "list": 300}
 
 
 class ProbedMember:
@@ -83,7 +85,9 @@ class ProbedMember:
     def growth(self) -> dict[str, int]:
         """Return the types that have gained more than a few objects since `set_baseline`."""
         added = self.count_objects() - self._baseline
-        return {name: count for name, count in added.items() if count > SLACK_OBJECTS and name not in KEPT}
+        return {
+            name: added[name] for name in added.keys() - KEPT if added[name] > SLACK.get(name, SLACK_OBJECTS)
+        }
 
 
 @pytest.fixture
