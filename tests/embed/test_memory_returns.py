@@ -35,6 +35,8 @@ KEPT = {"Entry", "Event", "NodeView", "AuthInfo", "CompactionHash", "Route"}
 SLACK_OBJECTS = 40
 # Each batch of the backend that is being flushed has an overlay and three lists for each bucket.
 SLACK = {"Overlay": 100, "list": 300}
+# Inside of uvloop's TLS, which the peer port uses. It is sometimes left when the other side disappears.
+UVLOOP_CYCLES = {"SSLProtocol -> _SSLProtocolTransport", "_SSLProtocolTransport -> SSLProtocol"}
 
 
 class ProbedMember:
@@ -161,5 +163,5 @@ def test_ended_connections_and_calls_leave_no_cycles_and_no_objects(members: lis
 
     eventually(lambda: [member.growth() for member in members] == [{}, {}])
     lose_peer(*members)
-    cycles = sorted({cycle for member in members for cycle in member.cycles})
+    cycles = sorted({cycle for member in members for cycle in member.cycles} - UVLOOP_CYCLES)
     assert not cycles, "\n".join(cycles)
