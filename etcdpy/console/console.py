@@ -14,10 +14,11 @@ from etcdpy.console.pages import find_page
 from etcdpy.console.usage import scan_usage
 from etcdpy.http1.messages import Response
 from etcdpy.http1.responses import JSON, method_not_allowed, not_found, redirect
+from etcdpy.rpc.grpc.backpressure import UNLIMITED
 from etcdpy.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.rpc.grpc.permissions import check_read, token_of, user_info
 from etcdpy.rpc.http.access import HttpAccess
-from etcdpy.rpc.http.gateway import metadata_of, rpc_error_response
+from etcdpy.rpc.http.gateway import client_of, metadata_of, rpc_error_response
 from etcdpy.rpc.http.gateway_call import GatewayCall
 
 if TYPE_CHECKING:
@@ -59,9 +60,11 @@ class Console:
         self._member_calls = MemberCalls(config, member)
         self._access = HttpAccess(config, member)
         self._serves_other_machines = config.enable_console
+        self._backpressure = UNLIMITED
 
     def start(self, listeners: Listeners) -> None:
         """Record the activity of the member until its listeners stop."""
+        self._backpressure = listeners.port.backpressure
         listeners.every(INTERVAL_S, self._activity.sample)
 
     async def stop(self) -> None:
@@ -95,10 +98,14 @@ class Console:
         if refusal is not None:
             return refusal
         body = await request.body.read(BODY_BYTES_MAX)
+        client = client_of(request, self._backpressure)
+        call = GatewayCall(request.path, metadata_of(request.headers), request.remote, None, client)
         try:
-            return await self._call(request, name, body)
+            return await self._call(request, call, name, body)
         except Exception as error:  # noqa: BLE001  # reported to the client, like those of the gateway
             return rpc_error_response(to_rpc_error(error))
+        finally:
+            call.release()
 
     def _serves(self, request: Request) -> bool:
         """Return whether the console is on for this client. A client on a unix socket has no address."""
@@ -119,9 +126,8 @@ class Console:
             return None
         return self._access.check_page(request, origin)
 
-    async def _call(self, request: Request, name: str, body: bytes) -> Response:
+    async def _call(self, request: Request, call: GatewayCall, name: str, body: bytes) -> Response:
         """Run a call with the rights of its token."""
-        call = GatewayCall(request.path, metadata_of(request.headers), request.remote, None)
         if name.startswith(_MEMBERS):
             # The other member checks the rights. But only users may learn which members exist and respond.
             if self._member.state.auth.is_enabled:

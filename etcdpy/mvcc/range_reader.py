@@ -113,7 +113,12 @@ class RangeReader:
     @property
     def rows_in_memory(self) -> int:
         """The number of index entries that the reader keeps between its steps."""
-        return len(self._entries) + (0 if self._ranking is None else self._ranking.size)
+        return len(self._entries)
+
+    @property
+    def sorted_bytes(self) -> int:
+        """The memory for sorting or filtering, which grows with the result."""
+        return 0 if self._ranking is None else self._ranking.memory_bytes
 
     def read(self, keys_max: int = 0, bytes_max: int = STEP_BYTES) -> list[bytes]:
         """Do one step and return the next serialized key-values, which may be none before the end.

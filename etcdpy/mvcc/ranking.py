@@ -18,6 +18,7 @@ from etcdpy.mvcc.records import REVISION_BYTES
 from etcdpy.mvcc.values import STEP_BYTES, Values
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.wire.parts import total_size
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -36,6 +37,8 @@ _INVERTED: Final = bytes(range(255, -1, -1))
 _NUMBER: Final = Struct(">Q")
 _SIZES: Final = Struct(">IB")
 _SIZES_BYTES: Final = 5
+# Memory of an item besides its data: the object, and its places in a run and in the merged list.
+_ITEM_BYTES: Final = 56
 
 
 def is_key_order(request: RangeRequest) -> bool:
@@ -79,6 +82,7 @@ class Ranking:
         self._merging: Iterator[bytes] | None = None
         self._merged: list[bytes] = []
         self._kept = 0
+        self._matched_bytes = 0
         self._is_finished = False
         self.matches = 0
 
@@ -90,6 +94,11 @@ class Ranking:
     def size(self) -> int:
         """The number of keys in the result."""
         return min(self.matches, self._limit) if self._limit else self.matches
+
+    @property
+    def memory_bytes(self) -> int:
+        """An estimate of the memory that the kept keys take."""
+        return self._kept * (_ITEM_BYTES + self._matched_bytes // max(1, self.matches))
 
     def add(self, keys: list[bytes], entries: list[bytes]) -> None:
         """Add the next page. `keys` is empty if the result does not need them."""
@@ -154,6 +163,7 @@ class Ranking:
                 )
             )
         self.matches += len(run)
+        self._matched_bytes += total_size(run)
         del keys[: len(run)]
         del entries[: len(run)]
         run.sort()

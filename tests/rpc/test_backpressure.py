@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import json
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from types import SimpleNamespace
 
 import grpc
@@ -19,6 +19,7 @@ from etcdpy.rpc.grpc.backpressure import (
     STALL_S,
     WRITE_BYTES_MAX,
     WRITE_OVERHEAD_BYTES,
+    Client,
     Need,
 )
 from etcdpy.rpc.grpc.http2_calls import NARROW_WINDOW_BYTES
@@ -212,6 +213,32 @@ async def test_sorted_lists_whose_indexes_take_all_memory_do_not_wait_for_themse
         assert [len(one.fields["kvs"]) for one in await pages] == [KEYS + 1500] * 2
 
 
+@run_async
+async def test_one_list_at_a_time_sorts_while_memory_is_short(tmp_path):
+    async with small_port(tmp_path) as scene:
+        by_value = {"sort_order": "DESCEND", "sort_target": "VALUE"}
+        request = pb.RangeRequest(key=b"k", range_end=b"l", keys_only=True, **by_value).SerializeToString()
+        scene.member.state.store.rows_max = 5
+        peers = [await open_peer(scene.url) for _ in range(30)]
+        responses = await asyncio.gather(*(peer.call(RANGE, request) for peer in peers))
+        assert [keys_of_range(one.messages) for one in responses] == [KEYS] * 30
+        assert LIMIT // 4 < scene.peak < LIMIT * 3 // 4
+
+
+@run_async
+async def test_overdue_large_event_is_not_starved_by_smaller_responses(tmp_path):
+    async with small_port(tmp_path) as scene:
+        peer = await open_peer(scene.url)
+        stream_id = await watch(peer, b"large")
+        others = Client(scene.shared, "others")
+        others.reserve(LIMIT // 2 - MIB)
+        scene.member.write(b"large", bytes(MIB))
+        assert scene.shared.waiting_calls(Need.MESSAGE)
+        pass_time(scene, 0)
+        assert await read_events(peer, stream_id, 1) == [bytes(MIB)]
+        others.reserve(-others.reserved_bytes)
+
+
 # Streams that are not read.
 
 
@@ -363,6 +390,35 @@ async def test_writes_with_large_responses_slow_down_until_they_are_read(tmp_pat
 
 
 @run_async
+async def test_clients_keep_the_responses_of_their_writes_although_they_exceed_the_limit(tmp_path):
+    async with small_port(tmp_path) as scene:
+        scene.member.write(b"large", bytes(900_000))
+        scene.member.delays_responses = True
+        read = pb.RequestOp(request_range=pb.RangeRequest(key=b"large"))
+        request = pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest(key=b"p")), read])
+        peers = [await open_peer(scene.url) for _ in range(25)]
+        calls = asyncio.gather(*(peer.call(TXN, request.SerializeToString()) for peer in peers))
+        await wait_until(lambda: len(scene.member.delayed) == 25)
+        scene.member.release()
+        assert scene.port.response_bytes > LIMIT
+        assert [one.status for one in await calls] == [OK] * 25
+
+
+@run_async
+async def test_writes_of_many_connections_stay_in_their_sockets_while_memory_is_short(tmp_path):
+    async with small_port(tmp_path, request_bytes_total_max=8 * MIB) as scene:
+        member = scene.member
+        member.delays_responses = True
+        peers = [await open_peer(scene.url) for _ in range(4)]
+        request = pb.PutRequest(key=b"p", value=bytes(16_000)).SerializeToString()
+        streams = [[peer.send_request(PUT, request) for _ in range(200)] for peer in peers]
+        await wait_until(lambda: all(one.grpc.should_pause for one in connections(scene.listeners)))
+        await wait_until(lambda: member.release() or len(member.proposals) == 800)
+        for peer, own in zip(peers, streams, strict=True):
+            assert [(await peer.response(one)).status for one in own] == [OK] * 200
+
+
+@run_async
 async def test_large_requests_wait_in_a_real_client(tmp_path):
     async with small_port(tmp_path, request_bytes_total_max=16 * MIB) as scene:
         member = scene.member
@@ -418,16 +474,60 @@ async def test_request_that_holds_scarce_memory_has_to_arrive(tmp_path):
 GATEWAY_LIST = json.dumps({"key": b64(b"k"), "range_end": b64(b"l")})
 
 
+def gateway_list(path, number=0):
+    fields = {**json.loads(GATEWAY_LIST), "limit": 10_000 + number}
+    return json.dumps(fields if path == "range" else {"success": [{"request_range": fields}]})
+
+
+@pytest.mark.parametrize("path", ["range", "txn"])
 @run_async
-async def test_lists_of_the_gateway_use_the_same_memory(tmp_path):
+async def test_lists_of_the_gateway_use_the_same_memory(tmp_path, path):
     async with small_port(tmp_path) as scene:
         scene.member.state.store.rows_max = 10  # so that all lists begin before the first has its size
         peers = [await HttpPeer.connect(scene.url) for _ in range(40)]
-        bodies = [json.dumps({**json.loads(GATEWAY_LIST), "limit": KEYS + number}) for number in range(40)]
-        responses = await asyncio.gather(*map(HttpPeer.request, peers, ["/v3/kv/range"] * 40, bodies))
-        assert [len(response.fields["kvs"]) for response in responses] == [KEYS] * 40
-        assert scene.shared.waits[Need.MESSAGE]
-        assert LIMIT // 4 < scene.peak < LIMIT * 5 // 8
+        requests = [peer.request(f"/v3/kv/{path}", gateway_list(path, n)) for n, peer in enumerate(peers)]
+        responses = await asyncio.gather(*requests)
+        alone = await peers[0].request(f"/v3/kv/{path}", gateway_list(path))
+        assert alone.body.count(b64(VALUE)) == KEYS
+        assert [response.body for response in responses] == [alone.body] * 40
+        assert LIMIT // 8 < scene.peak < LIMIT * 5 // 8
+
+
+async def leave_gateway_list_unread(scene, path):
+    """Return the socket of a client whose list is larger than the limit and than the socket's buffers."""
+    for number in range(20):
+        scene.member.write(b"k-large%d" % number, bytes(MIB))
+    raw, loop = await connect_with_small_buffer(scene.url)
+    body = gateway_list(path)
+    head = f"POST /v3/kv/{path} HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
+    await loop.sock_sendall(raw, (head + body).encode())
+    await wait_until(lambda: any(one.unsent_bytes for one in scene.listeners.http.connections))
+    return raw
+
+
+@pytest.mark.parametrize("path", ["range", "txn"])
+@run_async
+async def test_one_huge_list_of_the_gateway_leaves_memory_for_others(tmp_path, path):
+    async with small_port(tmp_path) as scene:
+        with await leave_gateway_list_unread(scene, path):
+            request = pb.RangeRequest(key=b"k0", range_end=b"k1").SerializeToString()
+            assert keys_of_range((await (await open_peer(scene.url)).call(RANGE, request)).messages) == KEYS
+
+
+@run_async
+async def test_list_of_the_gateway_that_fails_has_no_end(tmp_path):
+    async with small_port(tmp_path) as scene:
+        with await leave_gateway_list_unread(scene, "range") as raw:
+            store = scene.member.state.store
+            scene.member.write(b"later")
+            store.compact(store.revision)
+            store.compactor.break_holds()
+            received = bytearray()
+            with suppress(ConnectionResetError):
+                while data := await scene.port.loop.sock_recv(raw, MIB):
+                    received += data
+        assert received.startswith(b"HTTP/1.1 200")
+        assert not received.endswith(b"0\r\n\r\n")
 
 
 @run_async
@@ -458,13 +558,7 @@ async def test_large_requests_of_the_gateway_wait_for_memory(tmp_path):
 @run_async
 async def test_client_of_the_gateway_that_reads_nothing_is_closed_while_memory_is_short(tmp_path):
     async with small_port(tmp_path) as scene:
-        for number in range(8):
-            scene.member.write(b"k-large%d" % number, bytes(MIB))
-        raw, loop = await connect_with_small_buffer(scene.url)
-        with raw:
-            head = f"POST /v3/kv/range HTTP/1.1\r\nHost: x\r\nContent-Length: {len(GATEWAY_LIST)}\r\n\r\n"
-            await loop.sock_sendall(raw, (head + GATEWAY_LIST).encode())
-            await wait_until(lambda: scene.shared.is_short)
+        with await leave_gateway_list_unread(scene, "txn"):
             seconds = itertools.count(0, STALL_S / 3)
             await wait_until(lambda: pass_time(scene, next(seconds)) or not scene.port.connections)
         assert scene.log.find(Reason.UNREAD_CONNECTION.value)

@@ -226,7 +226,7 @@ async def test_unread_responses_that_cannot_wait_are_limited() -> None:
     )
     async with listening(port) as number:
         attacker, other = await open_peer(number, window=0), await open_peer(number)
-        for _ in range(15):
+        for _ in range(30):
             attacker.send_request(PATH)
         assert (await attacker.until_closed())[0] == ErrorCode.ENHANCE_YOUR_CALM
         assert (await other.call(PATH)).status == (0, "")
@@ -246,7 +246,7 @@ async def test_unread_stream_messages_are_limited() -> None:
         await wait_until(lambda: len(calls) == 1)
         other.open_stream(PATH)
         await wait_until(lambda: len(calls) == 2)
-        for call, count in zip(calls, (8, 3), strict=True):
+        for call, count in zip(calls, (24, 3), strict=True):
             for _ in range(count):
                 call.send(bytes(MIB))
         port.tick(port.loop.time())

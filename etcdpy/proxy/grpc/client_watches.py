@@ -48,6 +48,7 @@ class ClientWatches:
         self._watchers: dict[int, ClientWatch] = {}
         self._next_id = 0
         self._slow: list[ClientWatch] = []
+        self._has_waited = False
         self._unreported: set[ClientWatch] = set()
         """Watches whose progress is still unknown since the last progress request."""
         self._creating: ClientWatch | None = None
@@ -152,7 +153,8 @@ class ClientWatches:
         """Return whether there is memory for these events. If not, paused watches continue when there is."""
         call = self.call
         size = call.memory_of(sum(map(len, fields)), max(fields, key=len))
-        if call.client.admits(Need.MESSAGE, size):
+        has_waited, self._has_waited = self._has_waited, False
+        if call.client.has_room(Need.MESSAGE, size, has_waited):
             return True
         if not self._slow:
             call.client.wait(call, Need.MESSAGE, size, self._continue_paused)
@@ -167,6 +169,7 @@ class ClientWatches:
 
     def _continue_paused(self) -> None:
         slow, self._slow = self._slow, []
+        self._has_waited = bool(slow)
         for watcher in slow:
             if self._watchers.get(watcher.watch_id) is watcher:
                 self.joined.add(watcher)

@@ -40,9 +40,11 @@ WITHOUT_TIMEOUT: Final = frozenset(
 WRITES: Final = frozenset({rpcs.PUT, rpcs.DELETE_RANGE, rpcs.TXN, rpcs.COMPACT, rpcs.LEASE_REVOKE})
 # Received renewals of a client that are not answered yet.
 QUEUED_RENEWALS_MAX: Final = 100
-# The cluster's responses arrive whole, so memory is reserved for them before their sizes are known.
-LIST_BYTES: Final = 4 * READ_BYTES
-VALUE_BYTES: Final = READ_BYTES // 2
+# The cluster's responses arrive whole, and are in memory three times: received, parsed and serialized. That
+# memory is reserved before their sizes are known.
+COPIES: Final = 3
+LIST_BYTES: Final = 16 * READ_BYTES
+VALUE_BYTES: Final = READ_BYTES
 
 
 class Forwarding:
@@ -57,6 +59,7 @@ class Forwarding:
         self._cluster = cluster
         self._namespace = namespace
         self._is_ordered = is_ordered
+        self._list_bytes = LIST_BYTES
         self._tasks: set[asyncio.Task[None]] = set()
         self.cache = ReadCache(self._loop.time)
 
@@ -98,11 +101,13 @@ class Forwarding:
 
     def _read_in_turn(self, call: Call, read: Callable[[], Coroutine[Any, Any, None]], is_list: bool) -> None:
         """Run a read when there is memory for its response. Those of single keys pass waiting lists."""
-        client = call.client
-        size, need = (
-            (max(LIST_BYTES, client.reply_bytes), Need.READ) if is_list else (VALUE_BYTES, Need.MESSAGE)
-        )
-        client.read_in_turn(call, lambda end: self.run(call, read(), end), size, need)
+        size, need = (self._list_bytes, Need.READ) if is_list else (VALUE_BYTES, Need.MESSAGE)
+        call.client.read_in_turn(call, lambda end: self.run(call, read(), end), size, need)
+
+    def _reply(self, call: Call, encoded: bytes) -> None:
+        """Send a response, and expect the next lists to be as large."""
+        self._list_bytes = max(LIST_BYTES, COPIES * len(encoded), self._list_bytes * 15 // 16)
+        call.reply(encoded)
 
     # Unary calls.
 
@@ -124,7 +129,7 @@ class Forwarding:
             if rpc in WRITES:
                 self.cache.written()
         self._namespace.leave(response)
-        call.reply(response.SerializeToString())
+        self._reply(call, response.SerializeToString())
 
     async def _send(self, rpc: rpcs.UnaryRpc[Any, Any], call: Call, request: Message) -> Any:
         timeout = None if rpc in WITHOUT_TIMEOUT else TIMEOUT_S
@@ -162,7 +167,7 @@ class Forwarding:
         self._namespace.leave(response)
         encoded = response.SerializeToString()
         self.cache.add(key, encoded, writes)
-        call.reply(encoded)
+        self._reply(call, encoded)
 
     # Streams.
 
@@ -174,7 +179,7 @@ class Forwarding:
             self.run(call, self._send_stream(rpc, call, request, end_turn), end_turn)
 
         if rpc is rpcs.RANGE_STREAM:
-            call.client.read_in_turn(call, start, LIST_BYTES)
+            call.client.read_in_turn(call, start, 4 * READ_BYTES)
         else:
             start(lambda: None)
 

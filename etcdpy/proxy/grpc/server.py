@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -150,7 +150,7 @@ class Proxy:
             self._log.info("received a call", method=method.path, peer=call.peer, bytes=len(data))
             method.handler(call, data)
 
-        return Method(method.path, method.kind, handle)
+        return replace(method, handler=handle)
 
     def _watch(self, call: Call, data: bytes) -> None:
         ClientWatches(call, self._cluster, self._watches)

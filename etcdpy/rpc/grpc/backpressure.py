@@ -10,8 +10,9 @@ In shares of the limit for responses:
 
     below 1/4   memory is not short: everything is admitted, and large responses are built in one pass
     below 1/2   large responses and events are admitted
+    below 5/8   those that are overdue are admitted, so that smaller ones cannot starve them
     below 3/4   small ones are admitted, and so are writes and the next chunks of responses that have begun
-    above 1     only responses that cannot wait get this far; the port closes the connection with the most
+    above 1     only responses that cannot wait get this far; see `Port.enforce_response_limit`
 
 Waiting does not deadlock if a client reads its responses in its own order. A connection that could carry
 data and has none to send gets a further response, which is read from the store in small chunks.
@@ -65,6 +66,7 @@ class Need(Enum):
     CHUNK = "chunk"  # memory for the next part of a response that has begun
     MESSAGE = "message"  # memory for one message, such as a value or events
     READ = "read"  # the turn of a large read
+    SORT = "sort"  # the turn of a read that sorts many keys in memory
     WRITE = "write"  # the turn of a proposal
     REQUEST = "request"  # memory for receiving a large request
 
@@ -76,6 +78,7 @@ class Waiter:
         self.call = call
         self.size = size
         self.resume = resume
+        self.is_overdue = False  # it was the first of its client at a tick
 
 
 class Client(Lane):
@@ -128,27 +131,29 @@ class Client(Lane):
             return False
         return self.has_room(need, size)
 
-    def has_room(self, need: Need, size: int) -> bool:
+    def has_room(self, need: Need, size: int, is_overdue: bool = False) -> bool:
         """Return whether there is room for a call, regardless of the waiting ones."""
         shared = self.shared
         if need is Need.MESSAGE:
-            return self._has_memory(size)
+            return self._has_memory(size, is_overdue)
+        if need is Need.SORT:
+            return shared.sorter is None or not shared.is_short
         if need is Need.CHUNK:
-            return self._has_memory(0)
+            return self.engine is None or self._has_memory(0)  # HTTP/1.1 has one response at a time
         if need is Need.WRITE:
             return shared.allows_write(self.write_bytes) and self._has_memory(0)
         if need is Need.REQUEST:
-            own, free = self.receiving_bytes, shared.request_bytes_max // 2 - shared.write_bytes
+            own, free = self.receiving_bytes, shared.request_bytes_max // 4 - shared.write_bytes
             if not shared.receiving_bytes:
                 return free > 0  # `--max-request-bytes` may be more than all of it
             return own < RECEIVING_BYTES_MAX and shared.receiving_bytes + own + size <= free
-        if self.running_reads >= RUNNING_READS_MAX or not self._has_memory(size):
+        if self.running_reads >= RUNNING_READS_MAX or not self._has_memory(size, is_overdue):
             return False
         if self.held_bytes < shared.backlog_bytes_max:
             return True
         return not self.running_reads and self.engine is not None and self.engine.is_starved
 
-    def _has_memory(self, size: int) -> bool:
+    def _has_memory(self, size: int, is_overdue: bool = False) -> bool:
         used, limit = self.memory.used, self.shared.response_bytes_max
         if used < self.shared.short_bytes:
             return True
@@ -157,6 +162,8 @@ class Client(Lane):
             # A client that has read everything makes progress, even if its own long reads hold all memory.
             unread = self.reserved_bytes if self.engine is None else self.engine.queued_bytes
             return not unread or used + held < limit // 4 * 3
+        if is_overdue and size < limit // 8:
+            return used + held < limit // 8 * 5
         # Large responses leave room for smaller ones.
         return used + held + 2 * size <= limit // 2
 
@@ -180,9 +187,11 @@ class Client(Lane):
     ) -> None:
         """Run a read whose response comes whole, now or when it is its turn.
 
-        `size` bytes are reserved until `read` calls the function that it is given, which it must do.
+        `size` bytes are reserved until `read` calls the function that it is given, which it must do. They are
+        a guess, so only `READ_BYTES` of them count against this client.
         """
         count = 1 if need is Need.READ else 0
+        own = min(size, READ_BYTES)
         has_ended = False
 
         def end() -> None:
@@ -190,12 +199,18 @@ class Client(Lane):
             if not has_ended:
                 has_ended = True
                 self.running_reads -= count
-                self.reserve(-size)
+                self.memory.used -= size - own
+                self.reserve(-own)
 
         def start() -> None:
             self.running_reads += count
-            self.reserve(size)
-            read(end)
+            self.memory.used += size - own
+            self.reserve(own)
+            try:
+                read(end)
+            except FAULTS:
+                end()
+                raise
 
         if self.admits(need, size):
             start()
@@ -208,6 +223,7 @@ class Client(Lane):
         if self.write_bytes:
             cost += self.reply_bytes
         else:
+            cost += shared.reply_bytes
             shared.writers += 1
         self.write_bytes += cost
         shared.write_bytes += cost
@@ -220,9 +236,15 @@ class Client(Lane):
         shared.write_bytes -= cost
         if not self.write_bytes:
             shared.writers -= 1
-        self.reply_bytes >>= 1  # a large response raises it again
+        self.reply_bytes >>= 1  # a large response raises them again
+        shared.reply_bytes >>= 1
         if shared.waiting_clients:
             shared.wake()
+
+    def note_reply(self, size: int) -> None:
+        """Expect the responses of the next writes to be as large as this one."""
+        self.reply_bytes = max(self.reply_bytes, size)
+        self.shared.reply_bytes = max(self.shared.reply_bytes, size)
 
     def take_waiter(self, need: Need) -> Waiter:
         """Remove and return the first waiter. The client goes to the end of the line."""
@@ -266,6 +288,8 @@ class Backpressure:
         request_bytes: the size of all requests that are not answered yet.
         socket_bytes: data that connections have written and their sockets have not taken yet.
         writers: the number of clients with proposals that are not applied yet.
+        reply_bytes: the expected size of the response to a client's only write.
+        sorter: the one read that may sort many keys while memory is short.
         waiting: the clients with waiting calls, in the order of their turns.
         waiting_clients: their number, added up over all needs.
         waits: how many times a call had to wait.
@@ -282,6 +306,8 @@ class Backpressure:
         self.socket_bytes = 0
         self.write_bytes = 0
         self.writers = 0
+        self.reply_bytes = 0
+        self.sorter: object = None
         self.receiving_bytes = 0
         self.waiting: dict[Need, dict[Client, None]] = {need: {} for need in Need}
         self.waiting_clients = 0
@@ -311,8 +337,13 @@ class Backpressure:
         return sum(len(client.waiting[need]) for client in self.waiting[need])
 
     def allows_write(self, own_bytes: int) -> bool:
-        """Return whether a client whose proposals cost `own_bytes` is below its share."""
-        return own_bytes * self.writers < WRITE_BYTES_MAX or not self._can_commit()
+        """Return whether a client with proposals of this cost is below its share, and the response fits."""
+        has_memory = (
+            self.reply_bytes <= SMALL_BYTES
+            or not self.write_bytes
+            or self.memory.used + self.write_bytes < self.response_bytes_max // 2
+        )
+        return (has_memory and own_bytes * self.writers < WRITE_BYTES_MAX) or not self._can_commit()
 
     # Large requests.
 
@@ -333,9 +364,17 @@ class Backpressure:
         """Return the calls that hold scarce memory and do not send their request. Call it every second."""
         since = self._receiving_since
         overdue = [call for call in self._receiving if now >= since.setdefault(call, now) + STALL_S]
-        return overdue if self.receiving_bytes >= self.request_bytes_max // 4 else []
+        return overdue if self.receiving_bytes >= self.request_bytes_max // 8 else []
 
     # Resuming.
+
+    def tick(self) -> None:
+        """Drop the waiters that have ended, and mark the first ones as overdue. Call it every second."""
+        for client in {client: None for _, clients in self._lines for client in clients}:
+            client.drop_ended_calls()
+            for waiters in client.waiting.values():
+                waiters[0].is_overdue = True
+        self.wake()
 
     def wake(self) -> None:
         """Check the waiting calls soon, because there may be room."""
@@ -365,7 +404,7 @@ class Backpressure:
         found: Client | None = None
         for client in clients:
             first = client.waiting[need][0]
-            if first.call.closed or client.has_room(need, first.size):
+            if first.call.closed or client.has_room(need, first.size, first.is_overdue):
                 found = client
                 break
         self.memory.used -= promised

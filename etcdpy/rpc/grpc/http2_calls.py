@@ -280,13 +280,26 @@ class GrpcConnection:
         shared = self.shared
         request_bytes = self.request_bytes = self.request_bytes + size
         shared.request_bytes += size
-        is_short = shared.request_bytes > shared.request_bytes_max // 2
+        is_short = shared.request_bytes > shared.request_bytes_max // 8
         if request_bytes <= REQUEST_BACKLOG_BYTES and not is_short:
             return True
         if self.engine.first_window > NARROW_WINDOW_BYTES:
+            self.narrow_window()
+            if is_short:
+                self.port.narrow_windows()
+        return size <= 0 or self.port.accepts_requests(request_bytes)
+
+    def narrow_window(self) -> None:
+        """Let the client send only the beginning of each further request."""
+        if self.engine.first_window > NARROW_WINDOW_BYTES:
             self.engine.set_first_window(NARROW_WINDOW_BYTES)
             self.schedule_flush()
-        return size <= 0 or self.port.accepts_requests(request_bytes)
+
+    @property
+    def should_pause(self) -> bool:
+        """Whether further requests should stay in the socket: they would only wait, and memory is short."""
+        shared = self.shared
+        return shared.request_bytes > shared.request_bytes_max // 2 and Need.WRITE in self.client.waiting
 
     def restore_window(self) -> None:
         """Give the streams their usual window again, if the backlog of requests is gone."""
@@ -294,7 +307,7 @@ class GrpcConnection:
         if (
             self.engine.first_window <= NARROW_WINDOW_BYTES < limits.first_window_bytes
             and self.request_bytes <= REQUEST_BACKLOG_BYTES // 4
-            and shared.request_bytes <= shared.request_bytes_max // 4
+            and shared.request_bytes <= shared.request_bytes_max // 16
         ):
             self.engine.set_first_window(min(limits.first_window_bytes, limits.stream_window_bytes))
 
@@ -562,7 +575,7 @@ class Http2Call(Call):
         engine.send_headers(self.stream_id, _OK, end_stream=True)
         self._end()
         connection.schedule_flush()
-        self.client.reply_bytes = max(self.client.reply_bytes, size)
+        self.client.note_reply(size)
         connection.port.enforce_response_limit()
 
     def reply_parts(self, head: bytes, parts: Sequence[bytes], size: int) -> None:

@@ -167,13 +167,24 @@ class Router:
             if (
                 client.waiting
                 or client.write_bytes * client.shared.writers >= WRITE_BYTES_MAX
-                or client.memory.used >= client.shared.short_bytes
+                or client.memory.used + client.shared.write_bytes >= client.shared.short_bytes
             ):
-                _handle_in_turn(method, call, data)
+                self._handle_in_turn(method, call, data)
             else:
                 method.handler(call, data)
         except FAULTS as error:
             _fail(method, call, data, error)
+
+    def _handle_in_turn(self, method: Method, call: Call, data: bytes) -> None:
+        if not method.writes or call.client.admits(Need.WRITE):
+            method.handler(call, data)
+        else:
+            call.client.wait(call, Need.WRITE, len(data), partial(self._resume_write, method, call, data))
+
+    def _resume_write(self, method: Method, call: Call, data: bytes) -> None:
+        if call.metadata.get("hasleader") == "true" and not self._member.leader_id:
+            raise NoLeader
+        method.handler(call, data)
 
     def _wait_for_token(self, method: Method, call: Call, data: bytes) -> bool:
         """Delay the call if this member may not have applied the login that created its token; return whether
@@ -194,7 +205,7 @@ class Router:
             if call.closed:
                 return
             try:
-                method.handler(call, data)
+                self._handle_in_turn(method, call, data)
             except FAULTS as error:
                 call.fail(to_rpc_error(error))
             call.resume_reading()
@@ -203,13 +214,6 @@ class Router:
             call.pause_reading()  # until the method has set `on_message`
         self._member.confirm_read(start_call)
         return True
-
-
-def _handle_in_turn(method: Method, call: Call, data: bytes) -> None:
-    if not method.writes or call.client.admits(Need.WRITE):
-        method.handler(call, data)
-    else:
-        call.client.wait(call, Need.WRITE, len(data), partial(method.handler, call, data))
 
 
 def _fail(method: Method, call: Call, data: bytes, error: Exception) -> None:

@@ -23,7 +23,7 @@ from etcdpy.http1.http1_request import Http1Request
 from etcdpy.http1.messages import BodyTooLarge, Response
 from etcdpy.http1.responses import JSON
 from etcdpy.proto import election_pb2, lock_pb2, rpc_pb2
-from etcdpy.rpc.grpc.backpressure import Client
+from etcdpy.rpc.grpc.backpressure import Backpressure, Client
 from etcdpy.rpc.grpc.errors import Code, RpcError, message_too_large
 from etcdpy.rpc.grpc.http2_requests import Http2Request
 from etcdpy.rpc.grpc.request_headers import parse_timeout
@@ -37,6 +37,7 @@ from etcdpy.rpc.http.gateway_json import (
     encode,
     encode_in_steps,
 )
+from etcdpy.rpc.http.gateway_range import RangeJson
 from etcdpy.rpc.http.gateway_routes import ROUTES
 from etcdpy.rpc.http.gateway_websocket import WebSocketCall, browser_token
 from etcdpy.server.scheduler import SLICE_S
@@ -153,6 +154,8 @@ class Gateway:
             call.deadline = None if timeout_s is None else loop.time() + timeout_s
             call.start_deadline()
             request.on_half_close = lambda: loop.call_later(HALF_CLOSED_SECONDS, call.cancel)
+            if route.response_type is rpc_pb2.RangeResponse:
+                call.range_json = RangeJson()
             if not call.closed:
                 self._start_call(route, call, data)
             if route.method.kind is Kind.UNARY:
@@ -163,9 +166,8 @@ class Gateway:
             call.release()
 
     def _new_call(self, request: Request, route: Route, metadata: dict[str, str]) -> GatewayCall:
-        """Return the call of a request. A connection of HTTP/1.1 has one at a time, so each is a client."""
-        shared = self._router.backpressure
-        client = request.client if isinstance(request, Http2Request) else Client(shared, request.remote)
+        """Return the call of a request."""
+        client = client_of(request, self._router.backpressure)
         call = GatewayCall(route.method.path, metadata, request.remote, None, client)
         call.transport = request.transport
         return call
@@ -239,8 +241,11 @@ class Gateway:
         return _status_body(status).decode()
 
     async def _respond_unary(self, request: Request, route: Route, call: GatewayCall) -> Response | None:
-        while not call.closed:
+        while not call.closed and not call.is_converted:
             await call.wait_for_output()
+        if call.is_converted:
+            await _write_converted(request, call)
+            return None
         status = call.status
         if status.code is not Code.OK:
             return rpc_error_response(status)
@@ -334,6 +339,20 @@ class Gateway:
         call.half_close()
 
 
+async def _write_converted(request: Request, call: GatewayCall) -> None:
+    """Write the pieces of a long reply as they come. If the call fails, the client must not see an end."""
+    await request.start_response({"Content-Type": JSON, **_FROM_GRPC})
+    while not call.closed or call.status.code is Code.OK:
+        if pieces := call.take_messages():
+            await request.write(*pieces)
+            call.mark_written(pieces)
+        elif call.closed:
+            return
+        else:
+            await call.wait_for_output()
+    raise ConnectionAbortedError(call.status.message)
+
+
 def _encode_slice(steps: Iterator[str], encoded: asyncio.Future[tuple[str, bool]]) -> None:
     """Set the result of `encoded` to the next slice and whether it is the last, unless it is cancelled."""
     if encoded.done():
@@ -350,6 +369,11 @@ def _encode_slice(steps: Iterator[str], encoded: asyncio.Future[tuple[str, bool]
         encoded.set_result(("".join(pieces), True))
     except Exception as error:  # noqa: BLE001  # raised in the task of the request
         encoded.set_exception(error)
+
+
+def client_of(request: Request, shared: Backpressure) -> Client:
+    """Return the client of a request. A connection of HTTP/1.1 has one at a time, so each is a client."""
+    return request.client if isinstance(request, Http2Request) else Client(shared, request.remote)
 
 
 def metadata_of(headers: Mapping[str, str]) -> dict[str, str]:

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from etcdpy.rpc.grpc.backpressure import Client
+    from etcdpy.rpc.http.gateway_range import RangeJson
 
 # Size of the messages of a stream that are sent with one write.
 WRITE_BYTES_MAX = 256 * 1024
@@ -30,6 +31,8 @@ class GatewayCall(Call):
 
     Attributes:
         copies: how many times its size a message takes in memory until it is written.
+        range_json: set for a Range whose long reply is converted while it is read.
+        is_converted: whether such a reply has begun. The queued messages are pieces of JSON then.
     """
 
     __slots__ = (
@@ -46,6 +49,8 @@ class GatewayCall(Call):
         "_timer",
         "clock",
         "copies",
+        "is_converted",
+        "range_json",
         "transport",
     )
 
@@ -59,6 +64,8 @@ class GatewayCall(Call):
     ) -> None:
         super().__init__(path, metadata, peer, deadline, client)
         self.copies = 1
+        self.range_json: RangeJson | None = None
+        self.is_converted = False
         self._reserved_bytes = 0
         self._request_bytes = 0
         self._outgoing: deque[bytes] = deque()
@@ -86,11 +93,14 @@ class GatewayCall(Call):
         """Queue one message."""
         if self._status is None:
             self.counts.sent(len(message))
-            self._outgoing.append(message)
-            self._outgoing_bytes += len(message)
-            self._reserve(self.copies * self._outgoing_bytes)
-            self._is_above_writable = self._is_above_writable or self._outgoing_bytes > WRITABLE_BYTES
-            self._changed.set()
+            self._queue(message)
+
+    def _queue(self, message: bytes) -> None:
+        self._outgoing.append(message)
+        self._outgoing_bytes += len(message)
+        self._reserve(self.copies * self._outgoing_bytes)
+        self._is_above_writable = self._is_above_writable or self._outgoing_bytes > WRITABLE_BYTES
+        self._changed.set()
 
     @property
     def supports_long_reply(self) -> bool:
@@ -102,27 +112,37 @@ class GatewayCall(Call):
         return self.copies * size
 
     def memory_of_long_reply(self, size: int) -> int:
-        """Return the memory of the whole message, which is collected before it is converted."""
-        return self.copies * size
+        """Return the memory of the whole message, unless it is converted while it is read."""
+        return self.copies * size if self.range_json is None else 0
 
     def _reserve(self, total: int) -> None:
+        # A message of any size has to pass at some time. It must not take the memory of all other clients.
+        total = min(total, self.client.shared.short_bytes)
         self.client.reserve(total - self._reserved_bytes)
         self._reserved_bytes = total
 
     def start_long_reply(self, size: int) -> None:
-        """Begin to collect the message."""
-        self._long_reply = BytesIO()
-        self._reserve(self.copies * size)
+        """Begin to convert or to collect the message."""
+        if self.range_json is None:
+            self._long_reply = BytesIO()
+            self._reserve(self.copies * size)
+        else:
+            self.counts.sent(size)
+            self.is_converted, self.copies = True, 2  # the other one is in the transport
 
     def continue_long_reply(self, parts: Sequence[bytes]) -> None:
         """Add the next bytes of the message."""
         if self._long_reply is not None:
             self._long_reply.writelines(parts)
+        elif self.range_json is not None and not self.closed and (chunk := b"".join(parts)):
+            self._queue(self.range_json.convert(chunk))
 
     def finish(self) -> None:
         """End the call with status OK, after all queued messages."""
         if self._long_reply is not None:
             self.send(self._long_reply.getvalue())
+        elif self.range_json is not None and self.is_converted and not self.closed:
+            self._queue(self.range_json.end())
         self._end(RpcError(Code.OK, ""))
 
     def fail(self, error: RpcError) -> None:

@@ -11,11 +11,9 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from enum import Enum, auto
-from math import inf
 from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.http2 import PREFACE, Engine, ErrorCode
-from etcdpy.rpc.grpc.backpressure import STALL_S
 from etcdpy.rpc.grpc.errors import to_rpc_error
 from etcdpy.rpc.grpc.http2_calls import GrpcConnection
 from etcdpy.rpc.port.overload_report import Reason
@@ -37,6 +35,9 @@ TURN_WRITE_BYTES_MAX: Final = 1024 * 1024
 TURN_FRAMES_MAX: Final = 256
 TURN_RESPONSE_BYTES_MAX: Final = 1024 * 1024
 TURN_BYTES_MAX: Final = 240_000
+# While memory for requests is short, a connection whose writes wait is read rarely.
+PAUSE_S: Final = 0.02
+PAUSE_S_MAX: Final = 1.0
 
 
 class ServedProtocols(Enum):
@@ -118,9 +119,13 @@ class Connection(asyncio.Protocol):
         self._is_in_engine = True
         engine.receive_data(data, self._loop.time(), TURN_FRAMES_MAX, TURN_RESPONSE_BYTES_MAX)
         self._is_in_engine = False
-        if engine.has_more or len(data) >= TURN_BYTES_MAX:
-            self._continue_next_turn()
         grpc = self.grpc
+        if (
+            engine.has_more
+            or len(data) >= TURN_BYTES_MAX
+            or (grpc and grpc.client.waiting and grpc.should_pause)
+        ):
+            self._continue_next_turn()
         if grpc is not None and grpc.calls:
             # Calls are running, and this turn will probably answer many of them. Clients send a PING with
             # almost every batch of requests; sending its acknowledgement with the responses saves a system
@@ -140,6 +145,14 @@ class Connection(asyncio.Protocol):
     def _continue(self) -> None:
         engine = self._engine
         if engine is None:
+            return
+        # Only for a while: the socket also has the window updates that the waiting writes may depend on.
+        if (
+            self.grpc is not None
+            and self.grpc.should_pause
+            and self._loop.time() < engine.received_at + PAUSE_S_MAX
+        ):
+            self._loop.call_later(PAUSE_S, self._continue)
             return
         if engine.has_more:
             self.data_received(b"")
@@ -173,6 +186,8 @@ class Connection(asyncio.Protocol):
             grpc.certificate_name = self._certificate_name
         engine = Engine(grpc, port.http2_limits, now=self._loop.time(), memory=port.backpressure.memory)
         self._engine = grpc.engine = grpc.client.engine = engine
+        if port.request_bytes > port.limits.request_bytes_total_max // 8:
+            grpc.narrow_window()
         if first:
             self.data_received(first)
         else:
@@ -284,7 +299,7 @@ class Connection(asyncio.Protocol):
         elif self._engine is not None and self.grpc is not None:
             client = self.grpc.client
             self._is_in_engine = True
-            unread = self._engine.tick(now, STALL_S if client.shared.is_short else inf)
+            unread = self._engine.tick(now, self._port.unread_seconds)
             self.grpc.restore_window()
             self._is_in_engine = False
             if unread:

@@ -42,6 +42,8 @@ GRPC_OVERHEAD_BYTES = 512 * 1024
 BACKLOG = 4096
 # What a client may send on a stream before the server has admitted its request; as in etcd.
 FIRST_WINDOW_BYTES = 65_535
+# What can still arrive on a connection after its streams were slowed down. A client has no more in proposals.
+CONNECTION_WINDOW_BYTES = 4 * 1024 * 1024
 # Least memory for requests and for responses, even on the smallest machine.
 HELD_BYTES_MIN = 64 * 1024 * 1024
 # The value of `--metrics` that enables the timing of calls.
@@ -253,6 +255,7 @@ def http2_limits(config: Config) -> Limits:
     """Return the limits of HTTP/2 connections."""
     return Limits(
         streams_max=min(config.max_concurrent_streams, Limits().streams_max),
+        connection_window_bytes=CONNECTION_WINDOW_BYTES,
         first_window_bytes=FIRST_WINDOW_BYTES,
         writable_bytes=WRITABLE_BYTES,
         ping_interval_seconds=config.grpc_keepalive_min_time_s,
@@ -267,6 +270,6 @@ def port_limits(config: Config) -> PortLimits:
     return PortLimits(
         connections_max=client_connections_max(),
         receive_bytes_max=config.max_request_bytes + GRPC_OVERHEAD_BYTES,
-        request_bytes_total_max=max(memory // 8, HELD_BYTES_MIN),
+        request_bytes_total_max=max(memory // 4, HELD_BYTES_MIN),
         response_bytes_total_max=max(memory // 4, HELD_BYTES_MIN),
     )

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 from heapq import nsmallest
+from math import inf
 from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.http1.connection import ServerConnection
@@ -33,8 +34,11 @@ if TYPE_CHECKING:
 # A full port closes this many idle connections at once, because their descriptors are released a little
 # later.
 IDLE_CLOSED_MAX: Final = 50
+REQUEST_BYTES_MIN: Final = 128 * 1024
 # Closing a connection with less unread data would gain little: each one may have a small response.
 CLOSED_BYTES_MIN: Final = 256 * 1024
+# How long a client may read nothing while the responses exceed their limit.
+FULL_STALL_S: Final = 2.0
 # A client with this many steps in the scheduler, or logins, counts as slowed down.
 QUEUED_CALLS_MIN: Final = 32
 _LOGIN: Final = "/etcdserverpb.Auth/Authenticate"
@@ -116,6 +120,7 @@ class Port:
         self.flush_queue = FlushQueue(loop)
         self.connections: set[PortConnection] = set()
         self.refused = 0
+        self._narrowed_at = -inf
         self._is_closing = False
         self._empty = asyncio.Event()
 
@@ -168,21 +173,42 @@ class Port:
 
     def accepts_requests(self, size: int) -> bool:
         """Return whether one connection may have this many bytes of requests: if the total is within its
-        limit, or if they are no more than an equal share of it.
+        limit, or if they are no more than an equal share of it or than the first window of two streams.
         """
         limit = self.limits.request_bytes_total_max
-        return self.request_bytes <= limit or size * max(1, len(self.connections)) <= limit
+        return (
+            self.request_bytes <= limit
+            or size <= REQUEST_BYTES_MIN
+            or size * max(1, len(self.connections)) <= limit
+        )
+
+    def narrow_windows(self) -> None:
+        """Let all clients send only the beginning of each further request."""
+        now = self.loop.time()
+        if now >= self._narrowed_at + 1:  # new connections call this too
+            self._narrowed_at = now
+            for connection in self.connections:
+                if isinstance(connection, Connection) and connection.grpc is not None:
+                    connection.grpc.narrow_window()
+
+    @property
+    def unread_seconds(self) -> float:
+        """How long a client may leave data unread now, if that is less than usual."""
+        if self.response_bytes > self.limits.response_bytes_total_max:
+            return FULL_STALL_S
+        return STALL_S if self.backpressure.is_short else inf
 
     def report_refusal(self, client: Client, message: str) -> None:
         """Report that a call was refused because too many wait."""
         self.report.ended(Reason.TOO_MANY_REQUESTS, client.address, client.user, message)
 
     def enforce_response_limit(self) -> None:
-        """Close the connections with the most unread data while all responses exceed their limit.
+        """Close the connections with the most unread data while all responses far exceed their limit.
 
-        This is the last resort against responses that cannot wait, such as those of committed writes.
+        This is the last resort against responses that cannot wait, such as those of committed writes. Their
+        clients may not have had the time to read them, but the member would run out of memory.
         """
-        while self.response_bytes > self.limits.response_bytes_total_max:
+        while self.response_bytes > self.limits.response_bytes_total_max * 5 // 2:
             connections = [one for one in self.connections if isinstance(one, Connection)]
             largest = max(connections, key=lambda one: one.queued_bytes, default=None)
             if largest is None or largest.queued_bytes < CLOSED_BYTES_MIN:
@@ -199,9 +225,7 @@ class Port:
         for call in shared.overdue_requests(now):
             self.report.ended(Reason.SLOW_REQUEST, call.peer, call.client.user)
             call.abort(REQUEST_TOO_SLOW)
-        for client in {client for clients in shared.waiting.values() for client in clients}:
-            client.drop_ended_calls()
-        shared.wake()
+        shared.tick()
 
     def report_slowed_clients(self) -> None:
         """Let the report find the clients that are slowed down. Called about once a second."""

@@ -89,18 +89,31 @@ class Lease(Service):
         """Respond with the remaining time of a lease and, if requested, its keys."""
         request = decode_request(LeaseTimeToLiveRequest, data)
         member = self._member
-        done: Done = partial(self.send_result, call)
         if member.state.auth.is_enabled:
             user_info(member, call)
-            if request.keys:
-                if self._awaits_leases(call, data, self.time_to_live):
-                    return
-                check_lease_keys(member, call, [request.ID])
-                done = partial(self._send_keys, call, member.state.auth.revision)
         if request.keys:
-            call.client.read_in_turn(call, lambda end: member.lease_time_to_live(request, _then(done, end)))
+            call.client.read_in_turn(call, partial(self._list_keys, call, data, request))
         else:
-            member.lease_time_to_live(request, done)
+            member.lease_time_to_live(request, partial(self.send_result, call))
+
+    def _list_keys(
+        self, call: Call, data: bytes, request: LeaseTimeToLiveRequest, end: Callable[[], None]
+    ) -> None:
+        member = self._member
+        send: Done = partial(self.send_result, call)
+        if member.state.auth.is_enabled:
+            user_info(member, call)
+            if self._awaits_leases(call, data, self.time_to_live):
+                end()
+                return
+            check_lease_keys(member, call, [request.ID])
+            send = partial(self._send_keys, call, member.state.auth.revision)
+
+        def done(result: Result) -> None:
+            send(result)
+            end()
+
+        member.lease_time_to_live(request, done)
 
     def _send_keys(self, call: Call, auth_revision: int, result: Result) -> None:
         """Send the keys of a lease. Fails if permissions have changed since the request to the leader."""
@@ -159,14 +172,6 @@ class Lease(Service):
 
         lessor.when_loaded(partial(self._member.work.add, repeat))
         return True
-
-
-def _then(done: Done, end: Callable[[], None]) -> Done:
-    def both(result: Result) -> None:
-        done(result)
-        end()
-
-    return both
 
 
 class _Reply:

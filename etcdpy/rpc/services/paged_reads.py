@@ -41,6 +41,8 @@ LEAN_CHUNK_BYTES: Final = 16 * 1024
 LEAN_ROWS: Final = 128
 # Memory of an index entry in a reader, with its key.
 ROW_BYTES: Final = 200
+# While memory is short, only one read at a time sorts more than this.
+SORTED_BYTES_MAX: Final = 128 * 1024
 
 _HEADER = b"\x0a"  # header = 1 in all responses
 _EMPTY_HEADER = b"\x0a\x00"
@@ -72,7 +74,8 @@ class PagedRead:
         self._call = call
         self._client = call.client
         self._may_wait = may_wait
-        self._reader_bytes = 0
+        self._reader_bytes = self._sorted_bytes = 0
+        self._is_sorting = False
         self._store = member.state.store
         self._readers = readers
         self._on_read = on_read
@@ -83,11 +86,17 @@ class PagedRead:
         for reader in self._readers:
             reader.close()
         self._readers = ()
+        if self._client.shared.sorter is self:
+            self._client.shared.sorter = None
+            self._client.shared.wake()
         self._reserve_readers()
         self._report_read(success=False)
 
     def _reserve_readers(self) -> None:
-        size = ROW_BYTES * sum(reader.rows_in_memory for reader in self._readers)
+        sorted_bytes = sum(reader.sorted_bytes for reader in self._readers)
+        self._is_sorting = sorted_bytes > max(self._sorted_bytes, SORTED_BYTES_MAX)
+        self._sorted_bytes = sorted_bytes
+        size = sorted_bytes + ROW_BYTES * sum(reader.rows_in_memory for reader in self._readers)
         self._client.reserve(size - self._reader_bytes)
         self._reader_bytes = size
 
@@ -129,6 +138,12 @@ class PagedRead:
         if self._call.closed:
             self._close()
             return
+        shared = self._client.shared
+        if self._is_sorting and self._may_wait and shared.is_short and shared.sorter is not self:
+            if shared.sorter is not None:
+                self._wait(Need.SORT, 0, step)
+                return
+            shared.sorter = self
         try:
             if self._member.state.store is not self._store:
                 raise Stopped  # a snapshot from the leader has replaced the store
@@ -263,11 +278,15 @@ class LargeResponse(PagedRead):
 
     def _reply(self, encoded: EncodedList) -> None:
         self._close()
+        if not self._may_wait:
+            self._client.note_reply(encoded.size)
         self._call.reply_parts(self._head, encoded.parts, encoded.size)
 
     def _start_long_reply(self, size: int) -> None:
         """Send the length. From then on the call can only be finished or reset."""
         self._call.start_long_reply(size)
+        if not self._may_wait:
+            self._client.note_reply(size)
         if self._is_buffered_whole:
             self._may_wait = False  # it has all its memory
         self._call.on_writable = partial(self._schedule_chunk, self._send)
@@ -293,7 +312,9 @@ class LargeResponse(PagedRead):
             self._schedule_chunk(self._send)
 
     def _read_chunk(self, reader: Reader) -> list[bytes]:
-        if self._client.may_buffer or self._is_buffered_whole:
+        client = self._client
+        has_room = client.held_bytes < PENDING_BYTES_MAX and client.has_room(Need.MESSAGE, CHUNK_BYTES)
+        if has_room or client.may_buffer or self._is_buffered_whole:
             return reader.read(0, CHUNK_BYTES)
         reader.rows_max = min(reader.rows_max, LEAN_ROWS)
         return reader.read(0, LEAN_CHUNK_BYTES)

@@ -181,7 +181,7 @@ class RangeCall:
             return self._is_admitted or is_small(call, size)
         memory = call.memory_of(size, part)
         if self._is_admitted:
-            return memory <= 2 * READ_BYTES or call.client.has_room(Need.MESSAGE, memory)
+            return memory <= 2 * READ_BYTES or call.client.has_room(Need.MESSAGE, memory, True)
         return call.client.admits(Need.READ, memory)
 
     def _wait(self, size: int) -> None:

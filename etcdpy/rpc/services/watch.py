@@ -90,7 +90,7 @@ class WatchStream:
         self._is_reading = True
         self._shared = call.client.shared
         self._has_refused = False
-        self._awaits_memory = False
+        self._awaits_memory = self._has_waited = False
         self._is_open = False
         self._fragment_bytes = member.config.max_request_bytes + GRPC_OVERHEAD_BYTES
 
@@ -249,7 +249,8 @@ class WatchStream:
         call, size = self._call, events.size
         if size > COPIED_BYTES_MAX:
             size = call.memory_of(size, events.largest_part)
-        if call.client.admits(Need.MESSAGE, size):
+        has_waited, self._has_waited = self._has_waited, False
+        if call.client.has_room(Need.MESSAGE, size, has_waited):
             return True
         self._hub.hold_back(self)
         if not self._awaits_memory:
@@ -258,7 +259,7 @@ class WatchStream:
         return False
 
     def _resume_with_memory(self) -> None:
-        self._awaits_memory = False
+        self._awaits_memory, self._has_waited = False, True
         self._hub.resume(self)
 
     def _send_large(self, watcher: Watcher, prefix: bytes, events: EncodedEvents) -> None:

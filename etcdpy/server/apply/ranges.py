@@ -43,6 +43,10 @@ class Reader(Protocol):
     def rows_in_memory(self) -> int:
         """The number of index entries that the reader keeps between its steps."""
 
+    @property
+    def sorted_bytes(self) -> int:
+        """The memory for sorting or filtering, which grows with the result."""
+
     def read(self, keys_max: int = 0, bytes_max: int = STEP_BYTES) -> list[bytes]:
         """Do one step and return the next serialized key-values, which may be none before the end."""
 

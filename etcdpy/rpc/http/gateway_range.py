@@ -1,0 +1,34 @@
+"""Converts a RangeResponse to JSON while it is read from the store, so that it is never in memory whole."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from etcdpy.proto.rpc_pb2 import RangeResponse
+from etcdpy.rpc.http.gateway_json import encode
+
+_KVS_TAG: Final = 0x12
+_KVS_START: Final = '"kvs":['
+
+
+class RangeJson:
+    """The JSON of one response. Its chunks are the header, any number of runs of key-values, and the rest."""
+
+    def __init__(self) -> None:
+        self._has_started = False
+        self._is_in_kvs = False
+
+    def convert(self, chunk: bytes) -> bytes:
+        """Return the JSON that follows for a chunk, which must not be empty."""
+        fields = encode(RangeResponse.FromString(chunk))[1:-1]
+        before = "," if self._has_started else "{"
+        was_in_kvs, self._is_in_kvs, self._has_started = self._is_in_kvs, chunk[0] == _KVS_TAG, True
+        if self._is_in_kvs:
+            fields = fields[len(_KVS_START) if was_in_kvs else 0 : -1]
+        elif was_in_kvs:
+            before = "],"
+        return (before + fields).encode()
+
+    def end(self) -> bytes:
+        """Return the end of the JSON."""
+        return b"]}" if self._is_in_kvs else b"}"
