@@ -75,6 +75,9 @@ class Relay:
 
     def _record(self, data):
         self.received += data
+        # etcd sends raft messages on a connection that its prober has opened without naming the sender.
+        if (found := SENDER.search(data)) and self.delay_s(int(found[1], 16)) is None:
+            raise ConnectionResetError
         return data
 
     async def _copy(self, first, reader, writer, sender, change):

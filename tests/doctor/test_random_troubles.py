@@ -10,7 +10,7 @@ import pytest
 from etcdpy.client import Client, EtcdError, rpcs
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
-from tests.doctor.stage import Shared, Stage, codes
+from tests.doctor.stage import Shared, Stage
 from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
@@ -88,6 +88,9 @@ class Troubles:
             if other is not member
         )
 
+    def examine(self):
+        return self.stage.doctor(",".join(self.cluster.endpoints), *LIMITS)
+
     def can_write(self, seconds):
         end = time.monotonic() + seconds
         for member in itertools.cycle(self.cluster.running()):
@@ -130,10 +133,18 @@ def test_doctor_promises_exactly_what_holds(number, seed, candidate, reference, 
         troubles = Troubles(stage, cluster, rng)
         for trouble in chosen:
             trouble(troubles)
-        outcomes = [try_to_kill(troubles, victim) for victim in cluster.running()]
-    print([one.__name__ for one in chosen], outcomes)  # noqa: T201  # shown if the test fails
-    if not troubles.dead and all(has_survived for _, has_survived in outcomes):
-        assert all(is_promised for is_promised, _ in outcomes)
+        outcomes = {victim.name: try_to_kill(troubles, victim) for victim in cluster.running()}
+        print([one.__name__ for one in chosen], outcomes)  # noqa: T201  # shown if the test fails
+        fatal = [one for one in cluster.running() if not outcomes[one.name][1]]
+        if not fatal and not troubles.dead:
+            troubles.apply_links()
+            eventually(lambda: troubles.examine()["failures_survived"])
+        if size == 3 and any(is_promised for is_promised, _ in outcomes.values()):
+            for victim in fatal:  # among three, a promise holds under each leader
+                troubles.apply_links()
+                cluster.kill(victim)
+                assert troubles.can_write(PROMISED_S), victim.name
+                troubles.revive(victim)
 
 
 def try_to_kill(troubles, victim):
@@ -141,13 +152,7 @@ def try_to_kill(troubles, victim):
     cluster = troubles.cluster
     troubles.apply_links()
     is_writable = not troubles.is_failing and troubles.can_write(2 * UNPROMISED_S)
-
-    def examine():
-        return troubles.stage.doctor(",".join(cluster.endpoints), *LIMITS)
-
-    report = examine()
-    if is_writable and not report["failures_survived"] and codes(report) & {"no-leader", "lagging-member"}:
-        report = examine()  # an election or a busy machine has delayed a read
+    report = troubles.examine()
     if troubles.members_differ or troubles.refused or troubles.dead or troubles.is_failing:
         assert report["status"] != "healthy", report
     is_promised = bool(report["failures_survived"])

@@ -65,6 +65,7 @@ _FAILING_TITLES: Final = {
     "different-histories": "The members have the data of different clusters",
     "split-cluster": "The cluster is split",
     "different-members": "The members disagree about who belongs to the cluster",
+    "removed-member": "An endpoint no longer belongs to the cluster",
     "duplicate-member": "A member runs twice",
     "alarm-nospace": "The cluster has an alarm",
     "alarm-corrupt": "The cluster has an alarm",

@@ -120,7 +120,7 @@ def check_identities(seen: Observations) -> Iterator[Finding]:
     for contact in contacts if sides and not seen.member_list_problem else ():
         if contact.member_id not in ids and not any(contact in side for side in sides[1:]):
             yield Finding(
-                Level.WARNING,
+                Level.FAILING,
                 "removed-member",
                 f"{contact.url} runs as member {contact.member_id:x}, which the cluster no longer lists.",
                 "Stop it, and take it out of the clients' endpoints. Keep its data directory: after "
