@@ -11,7 +11,7 @@ applied (`server.apply.permissions`).
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.auth import NO_USER, AuthError, AuthInfo, AuthOldRevision, UserEmpty
 from etcdpy.proto.rpc_pb2 import DeleteRangeRequest, LeaseRevokeRequest
@@ -23,10 +23,10 @@ if TYPE_CHECKING:
     from etcdpy.server.space.delete_size import DeletingRequest
 
 # Gateways add this to the metadata of every forwarded call.
-GATEWAY_MARK = "grpcgateway-accept"
+GATEWAY_MARK: Final = "grpcgateway-accept"
 
 # Creating an AuthInfo takes a twentieth of a put, and a few users make most calls.
-_named_user = lru_cache(maxsize=64)(AuthInfo)
+_named_user: Final = lru_cache(maxsize=64)(AuthInfo)
 
 
 def token_of(call: Call) -> str | None:

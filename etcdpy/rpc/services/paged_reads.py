@@ -44,12 +44,12 @@ ROW_BYTES: Final = 200
 # While memory is short, only one read at a time sorts more than this.
 SORTED_BYTES_MAX: Final = 128 * 1024
 
-_HEADER = b"\x0a"  # header = 1 in all responses
-_EMPTY_HEADER = b"\x0a\x00"
-_SUCCEEDED = b"\x10\x01"  # TxnResponse.succeeded = 2
-_RESPONSES = b"\x1a"  # TxnResponse.responses = 3
-_RESPONSE_RANGE = b"\x0a"  # ResponseOp.response_range = 1
-_RESPONSE_TXN = b"\x22"  # ResponseOp.response_txn = 4
+_HEADER: Final = b"\x0a"  # header = 1 in all responses
+_EMPTY_HEADER: Final = b"\x0a\x00"
+_SUCCEEDED: Final = b"\x10\x01"  # TxnResponse.succeeded = 2
+_RESPONSES: Final = b"\x1a"  # TxnResponse.responses = 3
+_RESPONSE_RANGE: Final = b"\x0a"  # ResponseOp.response_range = 1
+_RESPONSE_TXN: Final = b"\x22"  # ResponseOp.response_txn = 4
 
 
 class PagedRead:
@@ -93,10 +93,13 @@ class PagedRead:
         self._report_read(success=False)
 
     def _reserve_readers(self) -> None:
-        sorted_bytes = sum(reader.sorted_bytes for reader in self._readers)
+        sorted_bytes = rows = 0
+        for reader in self._readers:
+            sorted_bytes += reader.sorted_bytes
+            rows += reader.rows_in_memory
         self._is_sorting = sorted_bytes > max(self._sorted_bytes, SORTED_BYTES_MAX)
         self._sorted_bytes = sorted_bytes
-        size = sorted_bytes + ROW_BYTES * sum(reader.rows_in_memory for reader in self._readers)
+        size = sorted_bytes + ROW_BYTES * rows
         self._client.reserve(size - self._reader_bytes)
         self._reader_bytes = size
 
