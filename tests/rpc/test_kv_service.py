@@ -378,6 +378,7 @@ def small_responses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("etcdpy.mvcc.range_reader.STEP_ROWS_MAX", 7)
 
 
+@pytest.mark.patches
 @pytest.mark.usefixtures("small_responses")
 @run_async
 async def test_large_response_equals_small_one() -> None:
@@ -412,6 +413,7 @@ async def test_large_response_equals_small_one() -> None:
             assert response.header == header(member, expected.revision)
 
 
+@pytest.mark.patches
 @pytest.mark.usefixtures("small_responses")
 @run_async
 async def test_large_range_with_future_revision_is_rejected() -> None:
@@ -423,6 +425,7 @@ async def test_large_range_with_future_revision_is_rejected() -> None:
         assert refused.value.args[1] == "etcdserver: mvcc: required revision is a future revision"
 
 
+@pytest.mark.patches
 @pytest.mark.usefixtures("small_responses")
 @run_async
 async def test_writes_during_a_large_response_are_not_in_it() -> None:
