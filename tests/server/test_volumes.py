@@ -9,10 +9,12 @@ import pytest
 from etcdpy.backend.errors import VolumeFull
 from etcdpy.backend.volume import Volume
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.raft.messages import Message, MessageType, Snapshot
 from etcdpy.server.errors import NoRoomToDelete, NoSpace
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.own_alarm import Cause
 from tests.server.space_cluster import SpaceCluster, count, logged
+from tests.server.three_members import TICK_S, disk
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 
@@ -154,6 +156,48 @@ def test_a_short_volume_keeps_only_the_log_that_a_start_and_the_backup_need() ->
     assert segments(process) == 1
     revision = process.member.state.store.revision
     assert cluster.restart(process).member.state.store.revision == revision
+
+
+def test_a_short_volume_is_trimmed_while_a_slow_disk_is_always_saving() -> None:
+    cluster = SpaceCluster(max_wals=50)
+    leader, results = cluster.elect(), []
+    for process in cluster.processes:
+        process.machine.speed = disk(0.15)
+        set_free(process, 900 * MB, wal=10_000 if process is leader else 900 * MB)
+
+    def has_written_all() -> bool:
+        put = pb.PutRequest(key=b"key", value=bytes(3000))
+        leader.member.propose("put", put.SerializeToString(), results.append)
+        return len(results) >= 30
+
+    cluster.run_until(has_written_all)
+    assert not any(result.error for result in results)
+    assert segments(leader) < segments(cluster.others(leader)[0])
+
+
+def test_a_snapshot_of_the_leader_releases_no_log_before_raft_has_saved_it() -> None:
+    cluster = SpaceCluster(max_wals=50)
+    for number in range(12):
+        cluster.put(b"key%d" % number, bytes(3000))
+    cluster.run_for(1)
+    leader = cluster.elect().member
+    process = cluster.others(cluster.elect())[0]
+    member, before = process.member, segments(process)
+    snapshot = Snapshot(leader.applied_index + 10, leader.raft_term, leader.node.conf_state, b"")
+    member.node.step(
+        Message(
+            MessageType.SNAP,
+            to=member.member_id,
+            from_=leader.member_id,
+            term=leader.raft_term,
+            snapshot=snapshot,
+        )
+    )
+    assert member.node.has_unsaved_snapshot
+    for _ in range(3):  # ticks on a short volume, while the raft loop waits for an earlier save
+        member.background._snapshots.trim_log()
+        cluster.pass_time(TICK_S)
+    assert segments(process) == before
 
 
 @pytest.mark.parametrize(("keys", "is_limited"), [(3, True), (100, False)], ids=["history", "current"])

@@ -28,18 +28,23 @@ class RaftSnapshots:
         self._member = member
         self._storage = storage
         self._disk = disk
-        self._is_snapshotting = self._is_trimming = False
+        self._is_snapshotting = self._is_trimming = self._is_wanted_for_space = False
         self._snapshot_at_bytes = LOG_BYTES_MAX
 
     def maybe_snapshot(self) -> None:
-        """Start a snapshot if enough entries or bytes have been applied since the last one."""
+        """Start a snapshot if enough entries or bytes have been applied since the last one.
+
+        Raft must know about all applied entries. While a snapshot of the leader is unsaved, raft would return
+        that one, and saving it from here would release the log before it is known to be committed.
+        """
         if self._is_snapshotting:
             return
         member = self._member
         behind = member.applied_index - self._storage.snapshot_index
-        if behind > member.config.snapshot_count or (
-            behind > 0 and member.node.log_bytes > self._snapshot_at_bytes
-        ):
+        is_due = behind > member.config.snapshot_count or (
+            behind > 0 and (member.node.log_bytes > self._snapshot_at_bytes or self._is_wanted_for_space)
+        )
+        if is_due and not member.node.has_unsaved_snapshot:
             self._snapshot()
 
     def trim_log(self) -> None:
@@ -55,8 +60,10 @@ class RaftSnapshots:
             if self._disk.submit(job, self._trimmed):
                 self._trimmed(None)
         is_useful = member.config.max_wals and 0 < storage.releasing_index <= member.applied_index
-        if is_useful and member.applied_index > storage.snapshot_index and not self._is_snapshotting:
-            self._snapshot()
+        self._is_wanted_for_space = bool(is_useful) and not self._is_snapshotting
+        # Otherwise a save is in progress, and `maybe_snapshot` is called at its end.
+        if member.node.applied == member.applied_index:
+            self.maybe_snapshot()
 
     def _trimmed(self, error: Exception | None) -> None:
         self._is_trimming = False
@@ -67,7 +74,7 @@ class RaftSnapshots:
 
     def _snapshot(self) -> None:
         """Flush the backend, then write a raft snapshot of the flushed state and truncate the log."""
-        self._is_snapshotting = True
+        self._is_snapshotting, self._is_wanted_for_space = True, False
         member = self._member
         snapshot = member.node.create_snapshot(
             member.applied_index,
