@@ -22,6 +22,7 @@ from typing import Protocol
 
 DEFAULT, STDERR, STDOUT, JOURNAL = "default", "stderr", "stdout", "systemd/journal"
 MEGABYTE = 1024 * 1024
+DAY_S = 24 * 3600
 # The limit if `maxsize` is 0, as in etcd.
 ROTATED_MEGABYTES_DEFAULT = 100
 BACKUP_TIME = "%Y-%m-%dT%H-%M-%S"
@@ -199,10 +200,10 @@ class RotatedFile:
     def _remove_old(self) -> None:
         backups = self.backups()
         backups_max = self._rotation.backups_max or len(backups)
-        oldest = datetime.now(UTC) - timedelta(days=self._rotation.age_days_max)
+        now, age_s_max = datetime.now(UTC), self._rotation.age_days_max * DAY_S
         for index, path in enumerate(backups):
             rotated_at = self._time_of(path)
-            is_expired = self._rotation.age_days_max > 0 and rotated_at is not None and rotated_at < oldest
+            is_expired = rotated_at is not None and 0 < age_s_max < (now - rotated_at).total_seconds()
             if index >= backups_max or is_expired:
                 path.unlink(missing_ok=True)
 

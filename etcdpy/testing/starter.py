@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import etcdpy
 from etcdpy.deprecated import add_aliases
+from etcdpy.logs.line_queue import flush_all
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -246,6 +247,7 @@ class Helper:
         finally:
             # Never return, because the helper's loop would continue in this process.
             sys.stderr.flush()
+            flush_all()
             os._exit(code)
 
     def _signal(self, order: dict[str, Any]) -> None:

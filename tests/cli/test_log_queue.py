@@ -15,7 +15,7 @@ from etcdpy import process
 from etcdpy.logs import line_queue
 from etcdpy.logs.line_queue import LineQueue
 from etcdpy.logs.logger import Level, Logger, open_logger
-from etcdpy.logs.outputs import write_all
+from etcdpy.logs.outputs import MEGABYTE, Rotation, open_sink, write_all
 from etcdpy.testing.ports import free_ports
 from tests.support.client import Client
 from tests.support.programs import etcdpy_command
@@ -87,6 +87,16 @@ def test_a_log_file_that_hangs_blocks_no_caller(tmp_path):
             data += fifo.read(1 << 16)
         log.close()
     assert [json.loads(line)["number"] for line in data.splitlines()] == list(range(100))
+
+
+def test_a_huge_age_for_rotated_files_does_not_end_the_log(tmp_path):
+    queue = LineQueue(open_sink(str(tmp_path / "log"), Rotation(size_megabytes=1, age_days_max=999_999)))
+    queue.write(bytes(MEGABYTE))
+    queue.write(b"last\n")
+    queue.flush(10)
+    queue.close()
+    assert (tmp_path / "log").read_bytes() == b"last\n"
+    assert len(list(tmp_path.iterdir())) == 2
 
 
 def test_a_pipe_that_is_not_blocking_gets_whole_lines():

@@ -1,5 +1,6 @@
 """What a member takes over from Go's network library: TCP keepalive, and no proxy for its own machine."""
 
+import signal
 import socket
 from contextlib import suppress
 from pathlib import Path
@@ -53,3 +54,25 @@ def test_spans_for_a_loopback_collector_avoid_the_proxy(candidate, tmp_path):
             client.put("a", "b")
             server.stop()
         assert "KV/Put" in "".join(receiver.traces().values())
+
+
+def test_a_collector_that_never_responds_delays_neither_requests_nor_the_stop(candidate, tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as collector:
+        flags = [
+            "--enable-distributed-tracing",
+            f"--distributed-tracing-address=127.0.0.1:{collector.getsockname()[1]}",
+            "--distributed-tracing-sampling-rate=1000000",
+        ]
+        settings = (
+            "OTEL_BSP_MAX_QUEUE_SIZE=4",
+            "OTEL_BSP_MAX_EXPORT_BATCH_SIZE=2",
+            "OTEL_EXPORTER_OTLP_TIMEOUT=600",
+        )
+        kind = Kind("traced", ("env", *settings, *candidate.command))
+        collector.settimeout(30)
+        with Server(kind, tmp_path, flags) as server, Client(server.endpoint) as client:
+            client.put("a", "b")
+            with collector.accept()[0]:  # the export has begun, and the spans below overflow the queue
+                revisions = [client.put("a", "b").header.revision for _ in range(20)]
+                assert revisions == list(range(3, 23))
+                assert server.stop() == -signal.SIGTERM
