@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from etcdpy.backup import names
 from etcdpy.backup.archive import Archive
 from etcdpy.backup.archiver.checks import Checks
 from etcdpy.backup.archiver.environment import Limits
@@ -46,6 +47,10 @@ def refuse_bases(cluster, *, refuses):
 
     for store in cluster.backups.stores.values():
         store.before = before
+
+
+def with_last_byte_changed(data):
+    return data[:-1] + bytes([data[-1] ^ 1])
 
 
 def damage(files, rng):
@@ -135,7 +140,7 @@ def test_a_base_that_was_lost_while_the_member_was_stopped_is_reported(suffix):
 def test_a_segment_that_the_store_changes_is_found_at_once():
     def change(operation, name):
         if operation == "create" and "/log/" in name:
-            store.contents[name] = store.contents[name][:-1] + b"?"
+            store.contents[name] = with_last_byte_changed(store.contents[name])
             store.after = None
 
     cluster = ArchivedCluster(1).start()
@@ -153,7 +158,7 @@ def test_a_check_keeps_its_budget_and_continues_at_the_next_one():
     history.base(5)
     last = history.log(6, 305)[-1]
     survey = look(history.archive, Survey.of_new(history.timeline), lists=True)
-    history.store.contents[last.name] = history.store.contents[last.name][:-1] + b"?"
+    history.store.contents[last.name] = with_last_byte_changed(history.store.contents[last.name])
     checks, reads = Checks(Archive(history.store), 8, 1 << 20, lambda: False), []
     while True:
         history.store.counts.clear()
@@ -282,3 +287,20 @@ def test_a_member_that_does_not_upload_makes_a_requested_base():
     cluster.archiver(other).make_base(results.append)
     cluster.run_for(1.0)
     assert "the store is down" in str(results[2])
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_damage_that_no_base_can_replace_causes_no_flood_of_bases(size):
+    cluster = checked_cluster(size)
+    cluster.write(1.0)
+    cluster.settle()
+    (base,) = cluster.timeline().bases
+    files, stray = cluster.backups.store.contents, names.manifest_name(base.timeline, 1 << 40)
+    files[stray] = files[base.name]
+    cluster.run_for(CHECK_S + 5)
+    assert all(cluster.metric("damaged"))
+    assert len(cluster.timeline().bases) <= 1 + size
+    del files[stray]
+    cluster.run_for(CHECK_S + 1)
+    assert not any(cluster.metric("damaged"))
+    assert can_restore(cluster)

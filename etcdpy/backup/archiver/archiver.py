@@ -123,7 +123,7 @@ class Archiver:
         if self.survey is not None and self._finishing is None:
             self._audit.tick(self.survey)
             if self.is_uploader:
-                self._upkeep.tick(self.survey, self.backlog.last_index, self._audit.damage)
+                self._upkeep.tick(self.survey, self.backlog.last_index, self._audit.replaceable)
         self._maybe_end_finishing()
 
     def make_base(self, done: BaseCallback) -> None:
@@ -327,7 +327,7 @@ class Archiver:
             self.is_uploader = False
             self._environment.check_encryption(survey)
         await self._timelines.probe()
-        damage = self._audit.damage
+        damage = self._audit.replaceable
         if self.is_uploader and survey.base is None:
             self._upkeep.tick(survey, backlog.last_index, damage)
         if needs_base:

@@ -47,9 +47,15 @@ class Audit:
         )
         self.damage: Damage | None = None
         self.damaged_at, self._due_at = math.inf, -math.inf
+        self._is_lasting = False
+
+    @property
+    def replaceable(self) -> Damage | None:
+        """The damage, unless a base has failed to replace it: a stray file may have an index far ahead."""
+        return None if self._is_lasting else self.damage
 
     def tick(self, survey: Survey) -> None:
-        if survey.base is None or self.damage is not None or self._task.is_running:
+        if survey.base is None or self.replaceable is not None or self._task.is_running:
             return
         if self._member.clock() >= self._due_at:
             self._task.start(self._check(survey))
@@ -61,9 +67,14 @@ class Audit:
             self.damage, self.damaged_at = damage, min(self.damaged_at, self._member.clock())
 
     def base_found(self, survey: Survey) -> None:
-        if self.damage is not None and survey.base is not None and survey.base.index > self.damage.index:
+        if self.damage is None or survey.base is None:
+            return
+        if survey.base.index > self.damage.index:
             self._report.damage_replaced(self.damage, survey.base)
             self.reset()
+        elif survey.base.damage == self.damage and not self._is_lasting:
+            self._is_lasting = True
+            self._report.damage_lasts(self.damage)
 
     async def _check(self, survey: Survey) -> None:
         checks, check_s = self._checks, self._environment.limits.check_s
@@ -76,5 +87,9 @@ class Audit:
             return
         if checks is self._checks:
             self._report.checked(has_read_all=damage is None and checks.has_read_all)
-            if damage is not None:
+            if self._is_lasting and damage != self.damage:
+                self.reset()  # the next check finds what is left
+            elif self.damage is not None and self._is_lasting:
+                self._report.damage_lasts(self.damage)
+            elif damage is not None:
                 self.add(damage)

@@ -109,6 +109,13 @@ class Report:
             "a new base replaces the damaged file of the backup", file=damage.name, revision=base.revision
         )
 
+    def damage_lasts(self, damage: Damage) -> None:
+        self._log.error(
+            "the backup is damaged by a file that no base can replace; move it out of the archive",
+            file=damage.name,
+            problem=damage.problem,
+        )
+
     def base_seen(self, base: BaseManifest) -> None:
         """Remember the damage for which any member has made a base."""
         if base.damage is not None:
