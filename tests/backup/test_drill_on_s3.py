@@ -97,8 +97,7 @@ def check_archive(url, cluster, writes, key_flags, directory):
     drill.check_moments(url, writes, directory, REVISIONS, key_flags)
 
     store = open_store(url)
-    (timeline_id,) = store.folders()
-    for folder in (f"{timeline_id}/log", f"{timeline_id}/base"):
+    for folder in (f"{timeline['id']}/log", f"{timeline['id']}/base"):
         packed = [store.read(f"{folder}/{name}") for name in store.files(folder) if ".json" not in name]
         assert packed
         assert all(b"age-encryption.org/v1" in data for data in packed)

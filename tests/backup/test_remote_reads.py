@@ -23,6 +23,7 @@ def quick_retries(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("etcdpy.backup.object_store.RETRIES", {"max_retries": 0})
     monkeypatch.setattr(retrying_store, "PAUSE_S_MIN", 0.001)
+    monkeypatch.setattr(retrying_store, "NOTICE_S", 3600.0)
 
 
 @pytest.fixture
