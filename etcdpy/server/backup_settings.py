@@ -31,8 +31,8 @@ WARNINGS: Final = {
     "set --backup-url, or --backup-url=none to confirm",
     "backup-recipient": "the backup is not encrypted, although it was or should be; "
     "set --backup-recipient, or --backup-recipient=none to confirm",
-    "backup-retention": "--backup-retention is no longer set, so its earlier value stays in use; "
-    "set it to that value or to a shorter one",
+    "backup-retention": "--backup-retention is no longer set or is empty, so its earlier value stays in use, "
+    "or else the default; set the flag",
 }
 
 
@@ -93,7 +93,7 @@ def lost_protections(config: Config, backend: Backend | None) -> Iterator[str]:
         settings.is_encrypted or "backup-recipient" in config.empty_variables
     ):
         yield "backup-recipient"
-    if settings.retention_s > config.backup_retention_s:
+    if settings.retention_s > config.backup_retention_s or "backup-retention" in config.empty_variables:
         yield "backup-retention"
 
 

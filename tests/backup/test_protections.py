@@ -67,7 +67,12 @@ def test_a_restored_member_knows_its_parent_and_that_it_was_encrypted(candidate,
 
 
 @pytest.mark.parametrize(
-    ("variable", "warning"), [("URL", "no backup is made"), ("RECIPIENT", "the backup is not encrypted")]
+    ("variable", "warning"),
+    [
+        ("URL", "no backup is made"),
+        ("RECIPIENT", "the backup is not encrypted"),
+        ("RETENTION", "--backup-retention is no longer set or is empty"),
+    ],
 )
 def test_an_empty_variable_is_accepted_with_a_warning(tmp_path, url, capsys, monkeypatch, variable, warning):
     monkeypatch.setenv("ETCD_BACKUP_URL", url)
@@ -89,7 +94,7 @@ def test_doctor_reports_a_lost_archive_and_a_lost_flag(candidate, tmp_path, url,
 
 def test_backup_now_needs_root_and_a_member_that_archives(candidate, tmp_path, url, ctl):  # noqa: F811
     def backup_now(endpoints, *flags):
-        return ctl("backup", "now", f"--endpoints={endpoints}", "--dial-timeout=30s", *flags)
+        return ctl("backup", "now", f"--endpoints={endpoints}", *PATIENT, *flags)
 
     flags = (f"--backup-url={url}", "--backup-interval=1h", "--bcrypt-cost=4")
     with Server(candidate, tmp_path / "a", flags) as server, Server(candidate, tmp_path / "b") as plain:

@@ -31,7 +31,7 @@ LOST_FLAGS: Final = {
         "it writes no encrypted backup: a new timeline has all values and password hashes in plain text",
         "--backup-recipient=none with a new --backup-url",
     ),
-    "backup-retention": ("it keeps using the earlier value", "the shorter retention"),
+    "backup-retention": ("it uses its earlier value, or else the default", "the shorter retention"),
 }
 
 
