@@ -14,6 +14,8 @@ from inspect import Parameter, Signature
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from etcdpy.client.sync_async import AsyncMixin, sync_or_async
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -134,9 +136,20 @@ def find_break(path: str, description: str) -> str | None:
     deprecated = getattr(value.__init__ if inspect.isclass(value) else value, "deprecated_form", lambda: None)
     forms = (signature(value), signature(deprecated()))
     is_compatible = any(form is not None and accepts_all_calls(form, recorded) for form in forms)
-    if is_compatible and inspect.iscoroutinefunction(value) == description.startswith("async "):
+    was_awaited = description.startswith("async ") or is_awaited_twin(owner, name)
+    if is_compatible and inspect.iscoroutinefunction(value) == was_awaited:
         return None
     return f"has become {describe(name, value)}"
+
+
+def is_awaited_twin(owner: object, name: str) -> bool:
+    """Return whether this is the awaited form of a method that the blocking client has too.
+
+    Up to c9dae859 such a method was a coroutine function only on an instance, so its record lacks `async`.
+    """
+    if not (inspect.isclass(owner) and issubclass(owner, AsyncMixin)):
+        return False
+    return any(isinstance(vars(base).get(name), sync_or_async) for base in owner.__mro__)
 
 
 def resolve(path: str) -> Any:

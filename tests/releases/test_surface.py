@@ -95,6 +95,8 @@ def test_rule_for_signatures(old: str, new: str, is_compatible: bool) -> None:
         ("etcdpy.client.Client", "missing()", "is gone"),
         ("etcdpy.client.NotSent", "is:etcdpy.client.NotFound", "is not a base class any more"),
         ("etcdpy.embed.Server", "stop()", "has become async stop()"),
+        ("etcdpy.client.AsyncClient", "close()", "has become async close()"),
+        ("etcdpy.client.Client", "async status()", "has become status()"),
         ("etcdpy.testing.ports", "free_ports(number)", "has become free_ports(count"),
     ],
 )
