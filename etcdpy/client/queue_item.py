@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import math
 import os
@@ -164,6 +165,7 @@ class BaseQueueItem(UniqueEntry):
         """Become the owner of an item. Return False if the queue has changed since it was read."""
         assert claim.lease is not None
         self._delivery = delivery
+        claim.check_wanted()  # a withdrawal in another thread may have missed this delivery
         txn = self._keys.take(delivery, claim.key, claim.key_exists, _token(claim), claim.lease.id)
         done = await self._repeat(claim, lambda: self._client._send(rpcs.TXN, txn.request, repeatable=True))
         owner, item, entry = (found.kv for found in reads_of(txn.parse(done)))
@@ -248,10 +250,14 @@ class BaseQueueItem(UniqueEntry):
 
         If that fails, the item returns at once, and its next worker makes the dead letter.
         """
+        policy, delivery = self._policy, self._delivery
+        if self._is_done or delivery is None or not delivery.attempt:
+            return
         assert claim.lease is not None
-        assert self._delivery is not None
-        policy = self._policy
-        if self._is_done or not (policy.retry_delay or policy.is_exhausted(self._delivery.attempt)):
+        if not claim.is_owner:
+            await self._undo_attempt(claim, delivery)
+            return
+        if not (policy.retry_delay or policy.is_exhausted(delivery.attempt)):
             return
         while claim.lease.is_held:
             try:
@@ -261,6 +267,18 @@ class BaseQueueItem(UniqueEntry):
                 if not is_temporary(error):
                     return
             await self._transport.sleep(RETRY_PAUSE_S)
+
+    async def _undo_attempt(self, claim: Claim, delivery: Delivery) -> None:
+        """Return an item that a failed or cancelled `get` may have taken. No program has seen it."""
+        owner = self._keys.owner(delivery)
+        txn = op.txn(
+            compare.value(owner, "==", _token(claim)),
+            [self._keys.record_attempts(delivery, delivery.attempt - 1), op.delete(owner)],
+            op.txn(claim.key_exists, op.delete(claim.key)),  # a request that is still on its way then fails
+        )
+        if claim.lease is not None and claim.lease.is_held:
+            with contextlib.suppress(EtcdError):  # it then counts, like that of a worker that has died
+                await self._client._send(rpcs.TXN, txn.request, repeatable=True)
 
     async def _record_failure(self, claim: Claim) -> None:
         """Delay or bury the item. The same transaction gives it up, so that a second copy does nothing."""

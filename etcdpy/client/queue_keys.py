@@ -187,6 +187,10 @@ class QueueKeys:
         id, _, number = (stored or b"").rpartition(b" ")
         return int(number) if id == delivery.id and number.isdigit() else 0
 
+    def record_attempts(self, delivery: Delivery, number: int) -> op.KeyOperation[object]:
+        """Return the operation that writes what `attempts_from` reads."""
+        return op.put(self.attempts(delivery), b"%s %d" % (delivery.id, number))
+
     def take(
         self, delivery: Delivery, entry: bytes, is_first: Compare, token: bytes, lease: int
     ) -> op.KeyOperation[TxnResult]:
@@ -207,7 +211,7 @@ class QueueKeys:
         else:
             writes.append(op.delete(self._delay(delivery)))
         if delivery.attempt:
-            writes.append(op.put(self.attempts(delivery), b"%s %d" % (delivery.id, delivery.attempt)))
+            writes.append(self.record_attempts(delivery, delivery.attempt))
         reads = [op.get(owner), op.get(item), op.get(entry)]
         # An operator may have deleted an item that has returned.
         clear_slot = op.txn([*conditions, compare.missing(item)], op.delete(slot))

@@ -249,7 +249,7 @@ class LineEntry(ABC):
         return False
 
     async def _before_removal(self, claim: Claim) -> None:  # noqa: B027 - only queues need it
-        """Write what an owner leaves behind. Raises no EtcdError."""
+        """Write what the claim leaves behind. Raises no EtcdError."""
 
     def _condition_of(self, claim: Claim) -> Compare:
         return claim.key_exists
@@ -514,8 +514,7 @@ class LineEntry(ABC):
         """Delete the key. After an error it expires with its own lease, or is deleted in the background."""
         is_finished = True
         try:
-            if claim.is_owner:
-                await self._before_removal(claim)
+            await self._before_removal(claim)
             if claim.lease is not None and self._given_lease is None:
                 expiry = claim.lease._handle.lease.deadline
                 # This deletes the key. The id is never granted again, so a second copy is harmless.

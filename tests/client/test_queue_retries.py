@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.client import DeadLetter, prefix, queue_item, rpcs, waiting_line, work_queue
+from etcdpy.client import Closed, DeadLetter, prefix, queue_item, rpcs, waiting_line, work_queue
 from etcdpy.client.queue_keys import QueueKeys
 from etcdpy.client.queue_retries import RetryPolicy
 from tests.client.test_work_queue import (
@@ -187,7 +187,33 @@ def test_deliveries_to_workers_without_retries_do_not_count(client, wall):
     assert client.get(prefix("q.queue/attempts/")).count == 0
 
 
-def test_cancelled_task_delays_its_item(client, either_server):
+@both_leases
+@pytest.mark.parametrize("cause", ["close", "interrupt"])
+def test_item_that_no_program_has_seen_does_not_become_a_dead_letter(
+    client, either_server, monkeypatch, is_lease_given, cause
+):
+    monkeypatch.setattr(waiting_line, "REMOVAL_WAIT_S", TIMEOUT_S)
+    queue = client.queue("q", max_deliveries=1)
+    queue.put("a")
+    with either_server.client() as own:
+
+        def end_get(send):
+            response = send()
+            if cause == "interrupt":
+                raise KeyboardInterrupt
+            own.close()
+            return response
+
+        intercept(own, b"/owner", end_get)
+        lease = own.lease(TTL_S) if is_lease_given else None
+        with pytest.raises(Closed if cause == "close" else KeyboardInterrupt):
+            own.queue("q", ttl=TTL_S, lease=lease, max_deliveries=1).get()
+    assert (drain(queue), queue.dead_letters()) == ([b"a"], [])
+
+
+def test_cancelled_task_delays_its_item(client, either_server, monkeypatch):
+    monkeypatch.setattr(waiting_line, "REMOVAL_WAIT_S", TIMEOUT_S)
+
     async def main():
         async with either_server.async_client() as own:
             queue = own.queue("q", retry_delay=TTL_S)
