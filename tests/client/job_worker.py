@@ -1,7 +1,7 @@
 """A worker for `faults.FaultyCluster`. Jobs named `bad-N` always fail, and all fail while a file exists.
 
-Arguments: the endpoints, `sync` or `asyncio`, that file, the number of workers, and the queue's options as
-JSON. It prints the class of each exception.
+Arguments: the endpoints, `sync` or `asyncio`, that file, the last delivery of a job that the file can fail,
+the number of workers, and the queue's options as JSON. It prints the class of each exception.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pathlib import Path
 
 from etcdpy.client import AsyncClient, Client, EtcdError, op
 
-ENDPOINTS, KIND, OUTAGE, COUNT, OPTIONS = sys.argv[1:]
+ENDPOINTS, KIND, OUTAGE, OUTAGE_DELIVERIES, COUNT, OPTIONS = sys.argv[1:]
 # These end one attempt. A worker that loses its lease goes on with the next item.
 EXPECTED = (TimeoutError, ConnectionError, ValueError, EtcdError)
 stop = threading.Event()
@@ -27,7 +27,7 @@ def report(error):
 
 
 def result_of(item):
-    if Path(OUTAGE).exists():
+    if Path(OUTAGE).exists() and item.deliveries <= int(OUTAGE_DELIVERIES):
         raise ConnectionError("the database is down")
     if item.value.startswith(b"bad"):
         raise ValueError("a bad job")

@@ -290,7 +290,8 @@ def test_last_good_value_is_kept_until_the_key_is_deleted(client):
         assert (view["a/kept"], b"a/kept" in view.errors) == (3, False)
 
 
-def test_last_good_value_may_arrive_together_with_the_typo(blocking):
+def test_last_good_value_may_arrive_together_with_the_typo(blocking, monkeypatch):
+    monkeypatch.setattr("etcdpy.client.view_session.LAG_S_MAX", WAIT_S)
     with blocking.view("k", decode=int, keep_last_good=True) as view:
         stream = view._follower._session.stream
         deliver, held = stream._deliver, []

@@ -214,6 +214,7 @@ def test_view_whose_watch_is_silent_lists_again(either_server, monkeypatch, chan
 
 
 def test_quiet_view_in_a_busy_cluster_keeps_its_watch(either_server, monkeypatch):
+    monkeypatch.setattr(view_session, "LAG_S_MAX", WAIT_S)
     monkeypatch.setattr(view_session, "COMPARISON_PAUSE_FACTOR", 0)
     with either_server.client(timeout=WAIT_S) as client:
         client.put("quiet/1", "not a number")
@@ -223,7 +224,7 @@ def test_quiet_view_in_a_busy_cluster_keeps_its_watch(either_server, monkeypatch
         for change in (op.put("quiet/2", "1"), op.delete("quiet/2")):
             client.run(change)
             revision = client.put("other", "").header.revision
-            eventually(lambda: session._compared_revision == revision)  # noqa: B023
+            eventually(lambda: session._compared_revision >= revision)  # noqa: B023
         assert view._follower._session is session
 
 

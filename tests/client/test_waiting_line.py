@@ -63,13 +63,19 @@ def test_close_frees_the_places_of_waiters_and_nothing_else(
         enter(client, "queue")
 
 
-def test_signal_handler_can_close_the_client_of_the_waiter_that_it_interrupts(shared_server, other):
+def test_signal_handler_can_close_the_client_of_the_waiter_that_it_interrupts(
+    shared_server, other, monkeypatch
+):
+    monkeypatch.setattr(waiting_line, "WAIT_S_MAX", 5)
     client, lock = shared_server.client(timeout=WAIT_S), other.lock("lock", ttl=TTL_S)
     lock.acquire()
     waiter = client.lock("lock", ttl=TTL_S)
 
     def interrupt():
-        eventually(lambda: waiter._claim and waiter._claim.watch)
+        # A handler that interrupts the holder of a stream's lock delays the removal until `close` gives up.
+        eventually(lambda: waiter._claim.watch._state.changed._condition._waiters)
+        with client._watch_stream.lock:
+            pass
         signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
 
     previous = signal.signal(signal.SIGUSR1, lambda *_: client.close())
