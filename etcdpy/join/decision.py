@@ -307,7 +307,8 @@ def _add(applicant: Applicant, seen: Seen, view: View) -> Step:
 def _replace(applicant: Applicant, seen: Seen, view: View, old: Member) -> Step:
     voters = _other_voters(view, old)
     return (
-        _wait_for_health(seen, voters)
+        _check_peer_urls(applicant, seen)  # otherwise the addition would be refused after the removal
+        or _wait_for_health(seen, voters)
         or _wait_for_dials(seen, view, old, voters)
         or _wait_for_place(applicant, view, old)
         or _wait_for_size(applicant, seen)

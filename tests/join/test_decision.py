@@ -189,6 +189,13 @@ def test_local_peer_url_is_refused_if_a_member_is_elsewhere(host):
     assert type(decide(JOINER, running(M2, M3, remote_url="http://m2:2380"))) is Add
 
 
+def test_member_is_not_removed_if_its_successor_would_be_refused():
+    old = member(1, peer_urls=("http://localhost:2380",))
+    applicant = replace(JOINER, peer_urls=old.peer_urls)
+    assert type(decide(applicant, running(old, M2, M3))) is Remove
+    assert type(decide(applicant, running(old, M2, M3, remote_url="http://m2:2380"))) is Refuse
+
+
 @pytest.mark.parametrize(
     "address", ["m1..svc:2380", ".svc:2380", f"{'a' * 64}:2380", "m1:0", "m1:", "m1:65536"]
 )
