@@ -263,6 +263,31 @@ def test_a_split_gets_no_remedy_that_discards_a_side():
     assert "Save a snapshot of each side" in finding.remedy
 
 
+@pytest.mark.parametrize(
+    ("forced", "leaders", "others"),
+    [
+        (NO_READ, (2, 2), {}),
+        ({}, (2, 3), {"is_steady": False}),
+        ({}, (0, 0), {}),
+        (NO_READ, (0, 3), {"is_steady": False}),
+    ],
+)
+def test_a_forced_member_is_a_split_also_during_elections_or_without_its_read(forced, leaders, others):
+    alone = member(1, contact={"listed": listing(1), **forced})
+    found = report(alone, *(member(n, {"leader": leaders[n - 2]}, contact=others) for n in (2, 3)))
+    (finding,) = found.findings
+    assert (finding.code, finding.member_ids, found.failures_survived) == ("split-cluster", (1,), None)
+    assert "has 2 leaders" in finding.text
+
+
+def test_an_outdated_list_or_an_election_alone_is_no_split():
+    founder = member(1, contact={"listed": listing(1), **NO_READ})
+    assert report(founder, member(2), member(3)).level is Level.WARNING
+    lagging = member(3, {"leader": 3}, contact={"listed": listing(1, 3), **NO_READ})
+    assert report(member(1), member(2), lagging).level is Level.WARNING
+    assert codes(member(1), member(2), member(3, {"leader": 3}, contact={"is_steady": False})) == ""
+
+
 def test_endpoints_that_are_a_copy_or_were_removed():
     members = [member(number) for number in (1, 2, 3)]
 

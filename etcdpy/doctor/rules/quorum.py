@@ -100,13 +100,34 @@ def _can_stand_in(member: Member, leader_id: int, seen: Observations) -> bool:
 
 
 def find_sides(seen: Observations) -> list[list[Contact]]:
-    """Group the contacts that have confirmed a read by leader and term. The side of `members` is first."""
+    """Group the contacts that accept writes by leader and term. The side of `members` is first.
+
+    One whose leader has changed meanwhile counts only if the list of another side proves the split.
+    """
+    contacts = own_contacts(seen)
+    confirmed = [one for one in contacts if one.is_confirmed]
+    certain = [one for one in confirmed if one.is_steady and one.has_leader]
+    certain += [one for one in contacts if not one.is_confirmed and _has_left(one, confirmed)]
     sides: defaultdict[tuple[int, int], list[Contact]] = defaultdict(list)
-    for one in own_contacts(seen):
-        if one.is_confirmed and one.is_steady and one.has_leader:
-            sides[one.view.leader_id, one.view.term].append(one)
+    for one in certain:
+        sides[one.view.leader_id, one.view.term].append(one)
+    for one in sorted(confirmed, key=lambda one: not one.has_leader):
+        if one not in certain and any(_omits(other, one) for other in certain):
+            alike = (key for key, side in sides.items() if side[0].view.members == one.view.members)
+            sides[next(alike, (one.view.leader_id, one.view.term))].append(one)
     ids = {member.id for member in seen.members}
     return sorted(sides.values(), key=lambda side: ({one.ID for one in side[0].listed} != ids, -len(side)))
+
+
+def _has_left(contact: Contact, confirmed: list[Contact]) -> bool:
+    """Return whether a member leads as the only voter, which needs no confirmation, beside another quorum."""
+    own_id, voters = contact.member_id, [one.ID for one in contact.listed if not one.isLearner]
+    leads_alone = voters == [own_id] and contact.view.leader_id == own_id
+    return leads_alone and any(_omits(contact, one) and one.view.leader_id != own_id for one in confirmed)
+
+
+def _omits(contact: Contact, other: Contact) -> bool:
+    return bool(contact.listed) and all(other.member_id != one.ID for one in contact.listed)
 
 
 def own_contacts(seen: Observations) -> list[Contact]:
