@@ -65,7 +65,10 @@ class RelayedCluster(StagedCluster):
 
     def _arguments(self, member):
         listening = f"--listen-peer-urls=http://127.0.0.1:{self._listening[member.name]}"
-        return [listening if "--listen-peer" in one else one for one in super()._arguments(member)]
+        arguments = super()._arguments(member)
+        first = next(index for index, one in enumerate(arguments) if one.startswith("--listen-peer-urls"))
+        arguments[first] = listening  # one of `own_flags` comes later, and takes the member off its relay
+        return arguments
 
     def refuse(self, dials):
         """Refuse these dials and no others. Each is the id of its sender and the name of its target."""
