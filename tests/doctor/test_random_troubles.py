@@ -49,7 +49,7 @@ class Troubles:
         member = self._one()
         request = pb.AlarmRequest(action="ACTIVATE", memberID=self.ids[member.name], alarm=pb.NOSPACE)
         with Client(member.endpoint, timeout=30) as client:
-            client.call(rpcs.ALARM, request)
+            eventually(lambda: client.call(rpcs.ALARM, request))  # the leader may just have been forced
         self.is_failing = True
 
     def forced_member(self):
@@ -112,12 +112,13 @@ class Troubles:
         self.cluster.start_member(member)
 
 
-# In the order in which they can be staged: the first ones restart members, which needs a quorum.
-ORDER = (
+TROUBLES = (
     *(Troubles.other_quota, Troubles.changed_value, Troubles.alarm, Troubles.forced_member),
     *(Troubles.dead_member, Troubles.one_way_link, Troubles.cut_link, Troubles.closed_peer_port),
 )
 WEIGHTS = (2, 1, 0.5, 1, 1, 3, 4, 3)
+# These are staged first, once each and in this order: a restart needs a quorum and no alarm.
+FIRST = (*TROUBLES[:2], Troubles.forced_member, Troubles.alarm, Troubles.dead_member)
 
 
 @pytest.mark.parametrize(
@@ -127,8 +128,8 @@ def test_doctor_promises_exactly_what_holds(number, seed, candidate, reference, 
     rng = random.Random(f"{seed} {number}")
     size = 5 if number % 3 == 2 else 3
     kinds = [candidate, *rng.choices([candidate, reference], k=size - 1)]
-    chosen = rng.choices(ORDER, WEIGHTS, k=rng.randint(1, size))
-    chosen = [one for one in ORDER[:5] if one in chosen] + [one for one in chosen if one in ORDER[5:]]
+    chosen = rng.choices(TROUBLES, WEIGHTS, k=rng.randint(1, size))
+    chosen = [one for one in FIRST if one in chosen] + [one for one in chosen if one not in FIRST]
     with ExitStack() as stack:
         stage = Stage(Shared(candidate, tmp_path, stack), tmp_path, stack, ctl)
         cluster = stage.cluster(*TIMING, kinds=kinds, relayed=True)
