@@ -286,6 +286,7 @@ class Store:
             raise FutureRevision(f"revision {revision} is ahead of {self.revision}")
         self.compactor.schedule(revision)
         self.compact_revision = revision
+        self._values.evict()  # otherwise replaced values would fill the cache of a small store
 
     def hash_kv(self, revision: int = 0) -> HashKV:
         """Compute HashKV at once. At the revision of a recent compaction, it is the hash of that."""

@@ -64,10 +64,10 @@ class Values:
             self._bytes += size
             self.added_bytes += size
             if self._bytes > self._bytes_max:
-                self._evict()
+                self.evict()
         return data
 
-    def _evict(self) -> None:
+    def evict(self) -> None:
         """Drop the half that was cached first."""
         for revision in list(islice(self._cache, len(self._cache) // 2 + 1)):
             self._bytes -= len(self._cache.pop(revision)) + CACHE_ENTRY_BYTES

@@ -151,3 +151,12 @@ def test_previous_value_of_an_event_is_missing_after_a_compaction(disk: "Disk") 
     disk.compact(3)
     assert disk.store.previous(second) is None
     assert disk.store.previous(third) == second.kv
+
+
+def test_compactions_drop_replaced_values_from_the_cache(disk: "Disk") -> None:
+    for number in range(100):
+        disk.put(b"key", b"%d" % number)
+        disk.store.range(b"key", b"l")
+        if number % 10 == 9:
+            disk.store.compact(disk.store.revision)
+    assert 0 < len(disk.store._values._cache) < 20
