@@ -23,8 +23,8 @@ def test_lists_wait_in_the_proxy_until_the_client_reads(candidate, tmp_path):
         peer.send_preface(opens_connection=False)
         request = pb.RangeRequest(key=b"k", range_end=b"l").SerializeToString()
         streams = [peer.send_request("/etcdserverpb.KV/Range", request) for _ in range(60)]
-        await wait_until(lambda: 30 < metric("etcdpy_client_waiting_calls", need="read") < 50)
-        assert metric("etcdpy_client_response_bytes") < 24 << 20
+        await wait_until(lambda: 16 << 20 < metric("etcdpy_client_response_bytes") < 18 << 20)
+        await wait_until(lambda: metric("etcdpy_client_waiting_calls", need="read") == 43)
         peer.write(wire.window_update(0, 1 << 30))
         assert [(await peer.response(one)).status for one in streams] == [(0, "")] * 60
         await wait_until(lambda: not metric("etcdpy_client_response_bytes"))

@@ -10,6 +10,7 @@ from google.protobuf.message import DecodeError
 from etcdpy.rpc.grpc.call_metrics import OTHER_VERSION, VERSIONS_MAX, CallMetrics
 from etcdpy.rpc.grpc.errors import Code, RpcError
 from etcdpy.rpc.grpc.router import Kind, Method, Router
+from etcdpy.rpc.port.port import REQUEST_BYTES_MIN
 from tests.rpc.grpc_wire import MemoryClient, NoMember, pack_message, router_of
 
 if TYPE_CHECKING:
@@ -133,7 +134,9 @@ def test_call_that_fails_before_its_method_is_called_is_not_counted(
 ) -> None:
     router = router_of(kind, lambda call, data: call.finish())
     expired = MemoryClient(router).call(b"", ("grpc-timeout", "0S"))
-    too_large = MemoryClient(router, request_bytes_max=request_bytes_max).call(bytes(10_000))
+    client = MemoryClient(router, request_bytes_max=REQUEST_BYTES_MIN + request_bytes_max)
+    assert client.layer.add_request_bytes(REQUEST_BYTES_MIN)  # of other calls
+    too_large = client.call(bytes(10_000))
     assert [expired.status[0], too_large.status[0]] == [Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED]
     assert samples(router) == {}
 

@@ -1,7 +1,6 @@
 """Expiry after stalls, and work on more leases than fit into one step."""
 
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
@@ -10,7 +9,7 @@ from etcdpy.rpc.services.lease import Lease
 from etcdpy.server.background.lease_expiry import LeaseExpiry
 from etcdpy.server.lease_lists import Listings, list_keys
 from etcdpy.server.scheduler import Scheduler
-from tests.rpc.fakes import FakeMember
+from tests.rpc.fakes import FakeMember, RecordingCall
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
@@ -87,9 +86,9 @@ def run_all(pending):
 
 
 def list_through_service(member):
-    replies = []
-    Lease(member).leases(SimpleNamespace(closed=False, reply=replies.append), b"")
-    return replies
+    call = RecordingCall()
+    Lease(member).leases(call, b"")
+    return call.sent
 
 
 def test_leases_are_listed_in_steps_by_their_deadlines():

@@ -22,6 +22,7 @@ from __future__ import annotations
 
 from collections import deque
 from enum import Enum
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.http2 import QueueMemory
@@ -190,32 +191,11 @@ class Client(Lane):
         `size` bytes are reserved until `read` calls the function that it is given, which it must do. They are
         a guess, so only `READ_BYTES` of them count against this client.
         """
-        count = 1 if need is Need.READ else 0
-        own = min(size, READ_BYTES)
-        has_ended = False
-
-        def end() -> None:
-            nonlocal has_ended
-            if not has_ended:
-                has_ended = True
-                self.running_reads -= count
-                self.memory.used -= size - own
-                self.reserve(-own)
-
-        def start() -> None:
-            self.running_reads += count
-            self.memory.used += size - own
-            self.reserve(own)
-            try:
-                read(end)
-            except FAULTS:
-                end()
-                raise
-
+        turn = _Turn(self, size, need)
         if self.admits(need, size):
-            start()
+            turn.run(read)
         else:
-            self.wait(call, need, size, start)
+            self.wait(call, need, size, partial(turn.run, read))
 
     def start_write(self, size: int) -> int:
         """Count a proposal of this size. Return its cost, for `end_write`."""
@@ -274,6 +254,36 @@ class Client(Lane):
         """Change `receiving_bytes`."""
         self.receiving_bytes += size
         self.shared.receiving_bytes += size
+
+
+class _Turn:
+    """The memory of one read of `Client.read_in_turn`, and its place among the running reads."""
+
+    def __init__(self, client: Client, size: int, need: Need) -> None:
+        self._client = client
+        self._size = size
+        self._reads = 1 if need is Need.READ else 0
+        self._is_running = False
+
+    def run(self, read: Callable[[Callable[[], None]], None]) -> None:
+        self._is_running = True
+        self._count(1)
+        try:
+            read(self.end)
+        except FAULTS:
+            self.end()
+            raise
+
+    def end(self) -> None:
+        if self._is_running:
+            self._is_running = False
+            self._count(-1)
+
+    def _count(self, sign: int) -> None:
+        client, own = self._client, min(self._size, READ_BYTES)
+        client.running_reads += sign * self._reads
+        client.memory.used += sign * (self._size - own)
+        client.reserve(sign * own)
 
 
 class Backpressure:

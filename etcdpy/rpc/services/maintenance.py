@@ -26,7 +26,7 @@ from etcdpy.rpc.services.base import Service
 from etcdpy.server.errors import Stopped, UnknownMethod
 
 if TYPE_CHECKING:
-    from etcdpy.mvcc import HashKV
+    from etcdpy.mvcc import HashKV, Store
     from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.member_view import MemberView, SnapshotSource
     from etcdpy.rpc.services.health import Health
@@ -97,34 +97,33 @@ class Maintenance(Service):
     def hash(self, call: Call, data: bytes) -> None:
         """Respond with the hash of the whole backend."""
         self._check_admin(call)
-        store, started = self._member.state.store, perf_counter()
+        self._member.hash(partial(self._send_hash, call, self._member.state.store, perf_counter()))
 
-        def done(digest: int | None, error: Exception | None) -> None:
-            store.metrics.hashes_s.observe(perf_counter() - started)
-            if digest is None:
-                call.fail(to_rpc_error(error or Stopped()))
-            else:
-                self.respond(call, HashResponse(hash=digest), store.revision)
-
-        self._member.hash(done)
+    def _send_hash(
+        self, call: Call, store: Store, started: float, digest: int | None, error: Exception | None
+    ) -> None:
+        store.metrics.hashes_s.observe(perf_counter() - started)
+        if digest is None:
+            call.fail(to_rpc_error(error or Stopped()))
+        else:
+            self.respond(call, HashResponse(hash=digest), store.revision)
 
     def hash_kv(self, call: Call, data: bytes) -> None:
         """Respond with the hash of all keys up to a revision."""
         self._check_admin(call)
-        store, started = self._member.state.store, perf_counter()
-
-        def done(found: HashKV | None, error: Exception | None) -> None:
-            store.metrics.revision_hashes_s.observe(perf_counter() - started)
-            if found is None:
-                call.fail(to_rpc_error(error or Stopped()))
-                return
-            digest, compact_revision, hash_revision = found
-            response = HashKVResponse(
-                hash=digest, compact_revision=compact_revision, hash_revision=hash_revision
-            )
-            self.respond(call, response, store.revision)
-
+        done = partial(self._send_hash_kv, call, self._member.state.store, perf_counter())
         self._member.hash_kv(decode_request(HashKVRequest, data).revision, done)
+
+    def _send_hash_kv(
+        self, call: Call, store: Store, started: float, found: HashKV | None, error: Exception | None
+    ) -> None:
+        store.metrics.revision_hashes_s.observe(perf_counter() - started)
+        if found is None:
+            call.fail(to_rpc_error(error or Stopped()))
+            return
+        digest, compact_revision, hash_revision = found
+        response = HashKVResponse(hash=digest, compact_revision=compact_revision, hash_revision=hash_revision)
+        self.respond(call, response, store.revision)
 
     def snapshot(self, call: Call, data: bytes) -> None:
         """Send the backend as a database file."""
