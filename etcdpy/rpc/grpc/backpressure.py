@@ -45,8 +45,8 @@ READ_BYTES: Final = 1 << 20
 BACKLOG_BYTES_MAX: Final = 16 << 20
 # Large reads of one connection that take steps at the same time.
 RUNNING_READS_MAX: Final = 16
-# Proposed writes of all clients, shared equally: 1,024 small ones, which are applied in some 30 ms.
-WRITE_BYTES_MAX: Final = 4 << 20
+# Proposed writes of all clients, shared equally: 512 small ones. Another client's write waits for these.
+WRITE_BYTES_MAX: Final = 2 << 20
 WRITE_OVERHEAD_BYTES: Final = 4096
 # The response of a write cannot wait, so its expected size counts as a part of the write. This is the guess
 # for a new connection.

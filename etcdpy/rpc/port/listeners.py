@@ -42,7 +42,7 @@ GRPC_OVERHEAD_BYTES = 512 * 1024
 BACKLOG = 4096
 # What a client may send on a stream before the server has admitted its request; as in etcd.
 FIRST_WINDOW_BYTES = 65_535
-# What can still arrive on a connection after its streams were slowed down. A client has no more in proposals.
+# What can still arrive on a connection after its streams were slowed down.
 CONNECTION_WINDOW_BYTES = 4 * 1024 * 1024
 # Least memory for requests and for responses, even on the smallest machine.
 HELD_BYTES_MIN = 64 * 1024 * 1024
