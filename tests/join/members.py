@@ -28,11 +28,13 @@ NO_DELAY = "--strict-reconfig-check=false"
 KILLED_AT = """
 import os, signal, sys
 from etcdpy import cli
+from etcdpy.logs.line_queue import flush_all
 from etcdpy.logs.logger import Logger
 write = Logger._write
 def write_and_die(self, level, message, fields):
     write(self, level, message, fields)
     if message.startswith(sys.argv[1]):
+        flush_all()
         os.kill(os.getpid(), signal.SIGKILL)
 Logger._write = write_and_die
 sys.exit(cli.main(sys.argv[2:]))

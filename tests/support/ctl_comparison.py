@@ -57,7 +57,9 @@ STATE = tuple(
 # Go's text format of a message has one or two spaces here, depending on the build of the program.
 GO_SPACES = re.compile(r"(memberID:\d+) +alarm")
 # The lines in the list of commands that etcdctl does not have.
-ADDED_COMMAND = re.compile(r"^  ((doctor|usage) +Shows what|rollback +Puts a key) .*\n", re.MULTILINE)
+ADDED_COMMAND = re.compile(
+    r"^  ((doctor|usage) +Shows what|rollback +Puts a key|backup +Manages the) .*\n", re.MULTILINE
+)
 # The parts of a help page that etcdpyctl words differently.
 PROSE = re.compile(r"\A(?:.*\n)*?(?=Usage:)|(?<=\nExamples:\n)(?:.+\n|\n(?= ))*")
 
