@@ -127,7 +127,7 @@ class QueueKeys:
                 state.owned.add(slot)
         return state
 
-    def find_returned(self, state: QueueState, now_ns: int) -> Delivery | None:
+    def find_returned(self, state: QueueState, now_ns: int = 0) -> Delivery | None:
         """Return the oldest item that was delivered, has no owner any more, and is not delayed."""
         returned = [
             (kv.value, slot, kv)
