@@ -117,7 +117,7 @@ class Routes:
             return replace(self._settings, tls=self._loaded)
 
     def _read_stamps(self) -> tuple[object, ...]:
-        """Return values that change with the files. A tunnel follows its files by itself."""
+        """Return stamps that change when the TLS files do. A tunnel reloads its own files."""
         if self._watched is not None:
             return self._watched.read()
         return () if isinstance(self._tls, TunneledTls) else file_stamps(self._files)

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def ask_peer_port(dialers: list[Dialer]) -> PeerAnswer | None:
-    """Return what shows that the process of a member runs. One that waits serves only its peer port."""
+    """Probe a member's peer port, the only port that a waiting member serves."""
     return next(filter(None, threads.map_at_once(_ask, dialers)), None)
 
 

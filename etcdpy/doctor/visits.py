@@ -34,7 +34,7 @@ USE_HASH: Final = "`etcdpyctl doctor --hash` compares them"
 
 @dataclass(slots=True, eq=False)
 class Visit:
-    """A source, what it has responded so far, and the token that it receives."""
+    """A source, its responses so far, and the token to send to it."""
 
     source: Source | None
     contact: Contact

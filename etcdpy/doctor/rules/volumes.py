@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from etcdpy.doctor.observations import Member, Observations, Volume
 
-# As in the member's log: a volume is low below this share, unless so many quotas and these bytes still fit.
+# As in the server: a volume is low below this share, unless LOW_QUOTAS quotas and PLENTY_BYTES still fit.
 LOW_SHARE: Final = 0.2
 LOW_QUOTAS: Final = 4
 PLENTY_BYTES: Final = 1 << 30

@@ -21,12 +21,12 @@ COPY_SHARE = 1 / 3
 HISTORY_SHARE_MIN = 1 / 3
 # The history is measured once the database has this share of the limit.
 MEASURE_SHARE = 0.5
-# A volume below so many log segments has no room to spare.
+# A volume smaller than this many log segments has no room to spare.
 VOLUME_SEGMENTS_MIN = 3
 
 
 def database_bytes_max(volume_bytes: int, log_bytes: int) -> int:
-    """Return how large a database may grow by its history, on a volume that also has so much log."""
+    """Return the size that history may grow a database to, on a volume that also holds `log_bytes` of log."""
     return int((1 - COPY_SHARE) * volume_bytes) - log_bytes
 
 
@@ -50,7 +50,7 @@ class HistoryLimit:
         return limit - backend.size_in_use_bytes
 
     def _measure(self, volume_bytes: int) -> int:
-        """Return the bytes of history that were found so far, and search the revisions since then."""
+        """Return the bytes of history counted so far, and continue counting with the newer revisions."""
         store, search = self._member.state.store, self._search
         if search is None or not search.is_for(store):
             search = self._search = HistorySearch(store, volume_bytes)

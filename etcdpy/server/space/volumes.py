@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from etcdpy.server.space.reports import PeerSpace, SpaceReport
 
 DATA, WAL = "data", "wal"
-# A volume is reported below this share of free space, unless so many quotas still fit.
+# A volume is reported below this share of free space, unless WARNING_QUOTAS quotas still fit.
 WARNING_SHARE = 0.2
 WARNING_QUOTAS = 4
 # The warning is repeated after this time, and whenever half of the rest is gone.
@@ -71,7 +71,7 @@ AMPLE_KEY_BYTES = 1000
 # Removing a record copies up to two pages, and LMDB reuses the old ones only some flushes later.
 REMOVAL_BYTES = 8 * 4096
 REMOVALS_MIN = 16
-# The log is trimmed when less than so many segments would be left beside a copy of the database.
+# The log is trimmed when a copy of the database would leave room for fewer than this many segments.
 FREE_SEGMENTS_MIN = 2.5
 # The smallest volume has room for two segments, and for a quarter of its size and the copy of that.
 VOLUME_SEGMENTS_MIN = 4
@@ -157,7 +157,7 @@ class VolumeMonitor:
 
     @property
     def has_room_to_resume(self) -> bool:
-        """Whether the volumes have so much room that writes would not raise the alarm again at once."""
+        """Whether the volumes have enough room for writes to resume without raising the alarm again."""
         size = self.by_name[DATA].size_bytes if DATA in self.by_name else 0
         margin = min(max(RESUME_SHARE * size, RESUME_BYTES_MIN), RESUME_BYTES_MAX)
         return self.writable_bytes is None or self.writable_bytes >= margin
