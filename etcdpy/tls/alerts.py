@@ -1,6 +1,6 @@
-"""Puts the errors of OpenSSL into words, above all the alerts with which the other side refuses us."""
+"""Translates OpenSSL errors, especially TLS alerts from the remote end, into readable messages."""
 
-# What the alerts of the other side mean, by the end of OpenSSL's name.
+# The meaning of each received TLS alert, keyed by the suffix of OpenSSL's reason code.
 _ALERTS = {
     "BAD_CERTIFICATE": "does not accept our certificate: it is revoked or invalid, or not allowed",
     "UNKNOWN_CA": "does not trust the CA of our certificate",
@@ -11,7 +11,7 @@ _ALERTS = {
 
 
 def explain(error: OSError) -> str:
-    """Return the text of an error, with OpenSSL's names for alerts replaced by their meaning."""
+    """Return a readable message for an error, replacing OpenSSL's alert names with their meaning."""
     reason = getattr(error, "reason", None)
     if not isinstance(reason, str):
         return str(error)

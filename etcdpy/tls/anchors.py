@@ -1,9 +1,9 @@
-"""Chooses the one certificate that OpenSSL has to trust in order to accept a path that we have verified.
+"""Chooses the trust anchor that makes OpenSSL accept a certificate path that we have already verified.
 
-Python cannot replace OpenSSL's verification. But OpenSSL asks little of a certificate that is explicitly
-trusted for a use, and nothing of the CAs above it. Normally that is the issuer of the leaf, without its
-extensions, which we have applied. So OpenSSL verifies the leaf's signature once more, and all leaves of a CA
-share one context. An unusual leaf is trusted itself.
+Python cannot replace OpenSSL's verification. However, OpenSSL applies few checks to a certificate that is
+explicitly trusted for a purpose, and none to the CAs above it. The anchor is normally the leaf's issuer,
+stripped of its extensions, which we have already enforced. OpenSSL then verifies the leaf's signature again,
+and all leaves of a CA share one SSL context. An unusual leaf is its own anchor.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ _VERSION_3 = (der.VERSION, b"\2\1\2")
 _ONLY_CA_TRUE = (der.EXTENSIONS, bytes.fromhex("300e300c0603551d13040530030101ff"))
 
 
-@functools.lru_cache(maxsize=256)  # callers connect again and again
+@functools.lru_cache(maxsize=256)  # the same clients reconnect often
 def choose_anchor(path: CertificatePath, usage: Usage) -> der.Certificate:
-    """Return the issuer of the leaf, or the leaf if OpenSSL might refuse it below that issuer."""
+    """Return the leaf's issuer, or the leaf itself if OpenSSL might reject it with the issuer as anchor."""
     try:
         return _as_plain_ca(path[1]) if len(path) > 1 and _is_usual(path[0], path[1], usage) else path[0]
     except ValueError:
@@ -33,14 +33,14 @@ def choose_anchor(path: CertificatePath, usage: Usage) -> der.Certificate:
 
 
 def anchor_pem(anchor: der.Certificate, usage: Usage, *, is_trusted: bool) -> bytes:
-    """Return a certificate with OpenSSL's mark that it is trusted, or rejected, for this use."""
+    """Return `anchor` as PEM, with OpenSSL trust settings that trust or reject it for `usage`."""
     uses = der.encode_element(der.OID, usage.value)
     marks = der.encode_element(der.SEQUENCE if is_trusted else _REJECTED_USES, uses)
     return encode_pem("TRUSTED CERTIFICATE", anchor.data + der.encode_element(der.SEQUENCE, marks))
 
 
 def _as_plain_ca(issuer: der.Certificate) -> der.Certificate:
-    """Return a copy whose only extension is CA:TRUE. OpenSSL does not verify the signature of an anchor."""
+    """Return a copy of `issuer` whose only extension is CA:TRUE. OpenSSL ignores an anchor's signature."""
     (_, signed), *signature = der.decode_sequence(issuer.data)
     required = [one for one in der.decode_elements(signed) if one[0] != der.VERSION][:6]
     fields = _join([_VERSION_3, *required, _ONLY_CA_TRUE])
@@ -67,6 +67,9 @@ def _is_usual(leaf: der.Certificate, issuer: der.Certificate, usage: Usage) -> b
 
 
 def _names_its_issuer(leaf: der.Certificate, issuer: der.Certificate) -> bool:
-    """Return whether the authority key identifier fits. It may name the CA's certificate before a renewal."""
+    """Return whether the issuer serial number in the leaf's authority key identifier, if any, matches.
+
+    After a CA is renewed, its leaves may still refer to the old CA certificate.
+    """
     fields = dict(leaf.sequence(der.ISSUER_KEY_ID))
     return _ISSUER_SERIAL not in fields or int.from_bytes(fields[_ISSUER_SERIAL]) == issuer.serial

@@ -27,18 +27,18 @@ class BadCertificate(Exception):
 
 
 def make_self_signed(directory: Path, hosts: Iterable[str], validity_years: int) -> tuple[Path, Path]:
-    """Return the paths of certificate and key in `directory`. They are created if they do not exist.
+    """Return the paths of the certificate and the key in `directory`, creating the files if needed.
 
     Raises:
-        BadCertificate: the validity is not positive.
-        OSError: the directory cannot be written.
+        BadCertificate: `validity_years` is not positive.
+        OSError: the directory is not writable.
     """
     cert_path, key_path = (directory / CERT_NAME).absolute(), (directory / KEY_NAME).absolute()
     if cert_path.exists() and key_path.exists():
         return cert_path, key_path
     if validity_years <= 0:
         raise BadCertificate("selfSignedCertValidity is invalid,it should be greater than 0")
-    # P-256 signs ten times as fast as etcd's P-521. The signature takes most of the time of a handshake.
+    # P-256 signs ten times faster than etcd's P-521, and signing dominates the cost of a handshake.
     key = ec.generate_private_key(ec.SECP256R1())
     certificate = _self_signed(key, set(hosts), validity_years)
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)

@@ -1,9 +1,10 @@
-"""Verifies a certificate chain by the rules of Go's `crypto/x509`, which decide what etcd accepts.
+"""Verifies certificate chains by the rules of Go's `crypto/x509`, which determine what etcd accepts.
 
-They differ from OpenSSL's. Every CA with the issuer's name is tried, whatever the key identifiers say. The
-key usage of a leaf and Netscape's certificate type do not count, and anyExtendedKeyUsage allows all uses.
-The only exceptions are those in `flaws`. Refusals are `BadCertificate`.
-Nothing here reads a clock, a file or a socket.
+Go's rules differ from OpenSSL's. Go tries every CA with the issuer's name, regardless of key identifiers. It
+ignores the leaf's key usage and the Netscape certificate type, and anyExtendedKeyUsage allows all purposes.
+The `flaws` module lists our only deviations from Go. A rejected chain raises `BadCertificate`.
+
+This module does no I/O and does not read the clock.
 """
 
 from __future__ import annotations
@@ -23,15 +24,15 @@ if TYPE_CHECKING:
     import datetime
     from collections.abc import Iterable, Iterator, Sequence
 
-# Issuers that are tried for one chain. An honest one needs a few; each costs a signature check.
+# Maximum number of issuers tried per chain. Each costs a signature check; a legitimate chain needs few.
 CANDIDATES_MAX = 32
 
-# A certificate, its issuer, and so on. The last one is trusted.
+# A leaf certificate followed by its chain of issuers. The last certificate is trusted.
 CertificatePath = tuple[der.Certificate, ...]
 
 
 class Usage(Enum):
-    """What the other side of a connection uses its certificate for. The value is the object identifier."""
+    """The purpose of the remote end's certificate. The value is the OID of the extended key usage."""
 
     SERVER = der.SERVER_AUTH
     CLIENT = der.CLIENT_AUTH
@@ -40,7 +41,7 @@ class Usage(Enum):
 def find_path(
     sent: Sequence[der.Certificate], trusted: Sequence[der.Certificate], usage: Usage, now: datetime.datetime
 ) -> CertificatePath:
-    """Return a path without flaws from the first certificate that was sent to a trusted one."""
+    """Return a path from the leaf, `sent[0]`, to a trusted certificate. Paths with flaws are rejected."""
     path, flaws = find_tolerable_path(sent, trusted, usage, now)
     if flaws:
         raise BadCertificate(flaws[0])
@@ -81,7 +82,7 @@ def find_tolerable_path(
 def complete_chain(
     own: der.Certificate, trusted: Sequence[der.Certificate], now: datetime.datetime
 ) -> CertificatePath:
-    """Return a certificate, followed by the intermediate CAs above it that are among the trusted ones."""
+    """Return the certificate `own`, followed by those of its intermediate CAs that are in `trusted`."""
     usable = [one for one in trusted if one.subject != one.issuer and one.not_before <= now <= one.not_after]
     chain: CertificatePath = (own,)
     while longer := next(_Search((), usable).extend(chain), None):
@@ -90,7 +91,7 @@ def complete_chain(
 
 
 def _check_restrictions(path: Sequence[der.Certificate], usage: Usage, now: datetime.datetime) -> None:
-    """Check the limits that the CAs have set: times, uses and names. These are never tolerated."""
+    """Check validity periods, extended key usages and name constraints. Violations are never tolerated."""
     check_validity(path, now)
     try:
         for certificate in path:
@@ -104,7 +105,7 @@ def _check_restrictions(path: Sequence[der.Certificate], usage: Usage, now: date
 
 
 def check_validity(certificates: Iterable[der.Certificate], now: datetime.datetime) -> None:
-    """Check that no certificate has expired or is not valid yet."""
+    """Raise `BadCertificate` if any certificate has expired or is not yet valid."""
     for one in certificates:
         if now > one.not_after:
             raise BadCertificate(f"certificate {one} has expired at {one.not_after:%Y-%m-%dT%H:%M:%SZ}")
@@ -113,12 +114,12 @@ def check_validity(certificates: Iterable[der.Certificate], now: datetime.dateti
 
 
 def extended_key_usages(certificate: der.Certificate) -> list[bytes]:
-    """Return the identifiers of the allowed uses; none if all are allowed. Raises `ValueError`."""
+    """Return the OIDs of the extended key usages; an empty list allows all. Raises `ValueError`."""
     return [oid for _, oid in certificate.sequence(der.EXTENDED_KEY_USAGE)]
 
 
 class _Search:
-    """A depth-first search for paths whose signatures and CA flags are right."""
+    """A depth-first search for certificate paths with valid signatures and CA flags."""
 
     def __init__(self, intermediates: Sequence[der.Certificate], trusted: Sequence[der.Certificate]) -> None:
         self._trusted = trusted
@@ -141,12 +142,12 @@ class _Search:
         try:
             check_signature(path[-1], issuer)
         except BadCertificate as error:
-            self.refusal = self.refusal or str(error)  # says less than the refusal of a real issuer
+            self.refusal = self.refusal or str(error)  # keep an earlier, more specific error
             return False
         try:
             check_syntax(issuer)
             check_critical_extensions(issuer)
-            # Certificates before version 3 have no extensions, so the CA file alone makes them a CA.
+            # Certificates before X.509 v3 have no extensions, so being in the CA file makes them a CA.
             is_root = is_trusted and (issuer.version < 3 or is_unmarked_root(issuer, self._trusted))
             _check_authority(issuer, len(path) - 1, is_root)
         except BadCertificate as error:
@@ -159,7 +160,7 @@ class _Search:
 
 
 def _is_in(certificate: der.Certificate, path: CertificatePath) -> bool:
-    """Return whether a path has this certificate, or another issue of it."""
+    """Return whether `path` contains this certificate or a reissued version of it."""
     return any(
         (one.raw_subject, one.public_key, one.alternative_names)
         == (certificate.raw_subject, certificate.public_key, certificate.alternative_names)

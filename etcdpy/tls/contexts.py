@@ -1,10 +1,12 @@
-"""The TLS contexts of all ports and outgoing connections. They verify like etcd and follow changed files.
+"""TLS contexts for all ports and outgoing connections. They verify like etcd and reload changed files.
 
-`Connection` sees the other side's certificates through OpenSSL's message callback, before OpenSSL verifies
-them. If the verifier accepts them, the connection moves to a context that trusts only their anchor (see
-`anchors`). Those contexts have no callback, so records cost nothing extra. Otherwise it stays in the one with
-the whole CA file, where OpenSSL usually refuses them with the fitting alert. The decision is the verifier's.
-It is made when the handshake ends, also for resumed sessions, and never rests on the callback or on OpenSSL.
+`Connection` receives the remote certificates through OpenSSL's message callback, before OpenSSL verifies
+them. If our verifier accepts them, the connection switches to a context that trusts only their anchor (see
+`anchors`). Anchor contexts have no callback, so there is no overhead per TLS record. Otherwise the connection
+stays in the context with the whole CA file, where OpenSSL usually rejects it with the appropriate alert.
+
+The verifier alone makes the final decision, at the end of the handshake and also for resumed sessions. The
+decision never depends on the callback or on OpenSSL.
 """
 
 from __future__ import annotations
@@ -32,45 +34,45 @@ if TYPE_CHECKING:
     from etcdpy.tls.settings import FileContent, Setup
     from etcdpy.tls.verifier import Chain
 
-# Contexts for anchors: one for each issuing CA and each unusual leaf. A new one takes about a millisecond.
+# Maximum number of cached anchor contexts: one per issuing CA or unusual leaf. Creating one takes about 1 ms.
 ANCHORS_MAX = 256
-# Different warnings that are logged, each once.
+# Maximum number of distinct warnings that a context logs. Each is logged once.
 WARNINGS_MAX = 256
 _HANDSHAKE_RECORD, _CERTIFICATE_MESSAGE = 22, 11
 
 remote_address: contextvars.ContextVar[str] = contextvars.ContextVar("remote_address", default="")
-"""The address of the connection that is being accepted, which asyncio does not pass to a context."""
+"""The remote address of the connection being accepted. asyncio does not pass it to the SSL context."""
 
 
 class Observer:
-    """Receives the events of a context. This one ignores them."""
+    """Receives the events of a TLS context. This base class ignores them."""
 
     def reloaded(self) -> None:
-        """Called when changed files are in use."""
+        """Called after changed certificate files have been loaded."""
 
     def reload_failed(self, error: str) -> None:
-        """Called once for each new reason why changed files cannot be used."""
+        """Called when reloading the files fails, unless the previous attempt failed with the same error."""
 
     def tolerated(self, flaw: str) -> None:
-        """Called once for each flaw of a file or certificate that is accepted nevertheless."""
+        """Called once for each tolerated flaw of a file or certificate."""
 
     def failed(self, remote: str, error: str) -> None:
-        """Called when a handshake fails, whichever side has refused."""
+        """Called when a handshake fails, regardless of which side rejected it."""
 
 
 class ReloadingContext(ssl.SSLContext):
-    """Creates each connection from the current files. Only `wrap_bio` works, which asyncio uses.
+    """An SSL context that reloads its certificate files. It supports only `wrap_bio`, which asyncio uses.
 
-    If changed files cannot be used, for example because only one of two was replaced, the previous ones stay
-    in use, and each handshake tries again. The constructor raises `BadTls`.
+    If the changed files are unusable, for example because only the key was replaced, the previous files stay
+    in use and each handshake retries the reload. The constructor raises `BadTls`.
 
     Args:
-        may_block: handshakes run in a thread that may wait for the files (see `WatchedFiles`).
+        may_block: handshakes run in a thread that may block on file I/O (see `WatchedFiles`).
 
     Attributes:
         server_name: if set, servers are verified against this name instead of their host names.
-        delays_refusals: a refusal is raised only at the next step of the handshake. asyncio closes a failed
-            connection without sending the alert that tells the other side why.
+        delays_refusals: raise a rejection only at the next handshake step. Otherwise asyncio closes the
+            failed connection without sending the TLS alert that gives the reason.
     """
 
     def __new__(
@@ -89,7 +91,7 @@ class ReloadingContext(ssl.SSLContext):
         self._paths = {name: Path(one) for name, one in sources.items() if isinstance(one, str | Path)}
         self._files = WatchedFiles(list(self._paths.values()), READ_BYTES_MAX, may_block=may_block)
         self._contents = self._files.read()
-        # They are read only once, because they are many files on any mount.
+        # The system's CAs are read only once: they are many files, and may be on any mount.
         use = der.CLIENT_AUTH if setup.is_server else der.SERVER_AUTH
         self._system_cas = openssl.system_authorities(use) if setup.verifies and setup.ca is None else ()
         try:
@@ -106,7 +108,7 @@ class ReloadingContext(ssl.SSLContext):
         server_hostname: str | bytes | None = None,
         session: ssl.SSLSession | None = None,
     ) -> ssl.SSLObject:
-        """Return a new connection."""
+        """Return a new TLS connection, reloading the files first if they have changed."""
         self._reload_if_changed()
         given = server_hostname.decode() if isinstance(server_hostname, bytes) else server_hostname or ""
         host = self.server_name or given
@@ -147,12 +149,12 @@ class ReloadingContext(ssl.SSLContext):
 
 
 class _Generation:
-    """OpenSSL's contexts for one version of the files. A context cannot forget what it has trusted.
+    """The SSL contexts for one version of the files. OpenSSL cannot remove trusted CAs from a context.
 
     Attributes:
-        first: the context in which connections begin.
-        last: for after the handshake; it has neither the callback nor the CAs.
-        verifier: None if the other side is not verified.
+        first: the context in which handshakes start.
+        last: the context for use after the handshake; it has neither the message callback nor the CAs.
+        verifier: None if the remote end is not verified.
     """
 
     def __init__(
@@ -178,15 +180,15 @@ class _Generation:
         self.first = self._create()
         openssl.load_authorities(self.first, trusted)
         if not setup.is_server and self._pair is not None and len(self._pair.certificates) == 1:
-            # OpenSSL adds intermediate CAs from those of its context, but a caller sends its certificate
-            # after it has moved to the context of an anchor.
+            # OpenSSL completes our chain from the CAs of the current context. A client sends its certificate
+            # after switching to an anchor context, which lacks those CAs.
             chain = complete_chain(self._pair.certificates[0], trusted, now())
             self._pair = replace(self._pair, certificates=chain)
-        # Private, but present in every Python since 3.8. Without it, OpenSSL's rules apply in addition.
+        # A private API, present since Python 3.8. Without it, OpenSSL's rules apply on top of ours.
         self.first._msg_callback = _on_message  # type: ignore[attr-defined]
 
     def anchored(self, anchor: der.Certificate, *, is_trusted: bool) -> ssl.SSLContext:
-        """Return a context that trusts only this certificate, or rejects it. Raises `OSError`."""
+        """Return a context that trusts only `anchor`, or explicitly rejects it. Raises `OSError`."""
         assert self.verifier is not None, "only verified chains have an anchor"
         context = self._anchors.get((anchor, is_trusted))
         if context is None:
@@ -202,7 +204,7 @@ class _Generation:
         context = ssl.SSLContext(_protocol(setup))
         context.sslobject_class = Connection
         configure_protocol(context, setup)
-        context.check_hostname = False  # the verifier compares names
+        context.check_hostname = False  # our verifier checks the host name
         context.verify_mode = ssl.CERT_REQUIRED if setup.verifies else ssl.CERT_NONE
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if self._pair is not None:
@@ -220,14 +222,14 @@ class _Generation:
 
 
 class Connection(ssl.SSLObject):
-    """A TLS connection whose handshake verifies the other side. Refusals are `ssl.SSLError`."""
+    """A TLS connection that verifies the remote end in its handshake. Rejections raise `ssl.SSLError`."""
 
     def attach(self, owner: ReloadingContext, generation: _Generation, remote: str, host: str) -> None:
-        """Initialize the connection; `SSLObject` has no constructor that could."""
+        """Initialize the connection. This replaces `__init__`, which `SSLObject` does not allow."""
         self._owner = owner
         self._generation = generation
         self._remote = remote
-        # Unlike the name that was dialed, `server_hostname` is in ASCII and has no dot at its end.
+        # Unlike the dialed name, `server_hostname` is ASCII and has no trailing dot.
         self._host = (self.server_hostname or "") + ("." if host.endswith(".") else "")
         self._chain: Chain = ()
         self._flaws: tuple[str, ...] = ()
@@ -265,7 +267,7 @@ class Connection(ssl.SSLObject):
         self._owner.observer.failed(self._remote, str(error))
 
     def receive_chain(self, chain: Chain) -> None:
-        """Verify the certificates, and move to the context in which OpenSSL comes to the same result."""
+        """Verify the received chain, and switch to a context in which OpenSSL reaches the same verdict."""
         generation = self._generation
         assert generation.verifier is not None, "only contexts that verify have the callback"
         try:
@@ -283,10 +285,10 @@ class Connection(ssl.SSLObject):
         try:
             self.context = generation.anchored(anchor, is_trusted=not self._identity_refusal)
         except OSError:
-            pass  # out of file descriptors, perhaps; OpenSSL's rules apply in addition
+            pass  # possibly out of file descriptors; OpenSSL's rules then apply on top of ours
 
     def _finish(self) -> None:
-        """Raise `BadCertificate` unless the certificate whose key the other side has proven is accepted."""
+        """Raise `BadCertificate` unless the verifier accepts the certificate that the handshake used."""
         generation, verifier = self._generation, self._generation.verifier
         if verifier is None:
             return

@@ -1,8 +1,8 @@
-"""Reads the fields of certificates and revocation lists.
+"""Parses the fields of DER certificates and revocation lists.
 
-`cryptography` refuses or misreads certificates that OpenSSL and Go accept: Latin-1 or empty names, unsorted
-or repeated attributes, serial number 0. The structures are in RFC 5280, sections 4.1 and 5.1. All functions
-raise `ValueError` for malformed data.
+`cryptography` rejects or misreads some certificates that OpenSSL and Go accept: Latin-1 or empty names,
+unsorted or repeated attributes, serial number 0. The structures are defined in RFC 5280, sections 4.1 and
+5.1. All functions raise `ValueError` for malformed data.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from dataclasses import dataclass, field
 
 BOOLEAN, INTEGER, OCTET_STRING, OID, SEQUENCE, VERSION, EXTENSIONS = 0x01, 0x02, 0x04, 0x06, 0x30, 0xA0, 0xA3
 BIT_STRING, T61_STRING, UTC_TIME, UNIVERSAL_STRING, BMP_STRING = 0x03, 0x14, 0x17, 0x1C, 0x1E
-# The kinds of alternative names.
+# Tags of the subject alternative name types.
 EMAIL_ADDRESS, DNS_NAME, URI, IP_ADDRESS = 0x81, 0x82, 0x86, 0x87
-# The other string types are UTF-8 or a subset of it.
+# Text encoding by ASN.1 string type. All other string types are UTF-8 or a subset of it.
 ENCODINGS = {T61_STRING: "latin-1", UNIVERSAL_STRING: "utf-32-be", BMP_STRING: "utf-16-be"}
 ALTERNATIVE_NAME_OID = b"\x55\x1d\x11"
 KEY_ID, KEY_USAGE, BASIC_CONSTRAINTS, CRL_POINTS, POLICIES, POLICY_MAPPINGS = (
@@ -33,15 +33,15 @@ SERVER_AUTH, CLIENT_AUTH, ANY_USAGE = map(bytes.fromhex, ("2b06010505070301", "2
 ATTRIBUTE_NAMES = {b"\x55\x04\x03": "CN", b"\x55\x04\x0a": "O", b"\x55\x04\x0b": "OU"}
 _TIME = re.compile(rb"(\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)Z")
 
-# A tag and its content.
+# A DER element: its tag and its content.
 Element = tuple[int, bytes]
-# The object identifier and the value of each attribute, in the order of the certificate.
+# A distinguished name: the OID and value of each attribute, in certificate order.
 Name = tuple[tuple[bytes, Element], ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Extension:
-    """An extension of a certificate. `value` is one element in DER."""
+    """A certificate extension. `value` is a single DER element."""
 
     oid: bytes
     is_critical: bool
@@ -50,7 +50,7 @@ class Extension:
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """A certificate in DER and its fields. `str` names it in messages."""
+    """A DER certificate and its parsed fields. `str()` returns its subject, for use in messages."""
 
     data: bytes
     version: int = field(compare=False)
@@ -71,12 +71,12 @@ class Certificate:
         return next((one.value for one in self.extensions if one.oid == oid), None)
 
     def sequence(self, oid: bytes) -> list[Element]:
-        """Return the elements of an extension that is a sequence; none if it is missing."""
+        """Return the elements of a SEQUENCE extension, or an empty list if the extension is absent."""
         value = self.extension(oid)
         return [] if value is None else decode_sequence(value)
 
     def flags(self, oid: bytes) -> int | None:
-        """Return the first eight bits of an extension that is a bit string, None if it is missing."""
+        """Return the first eight bits of a BIT STRING extension, or None if the extension is absent."""
         value = self.extension(oid)
         if value is None:
             return None
@@ -114,7 +114,7 @@ def decode_certificate(data: bytes) -> Certificate:
 
 
 def name_text(name: Name) -> str:
-    """Return the common names, organizations and units of a name, for messages."""
+    """Format the CN, O and OU attributes of a distinguished name for use in messages."""
     known = [(ATTRIBUTE_NAMES[oid], value) for oid, value in name if oid in ATTRIBUTE_NAMES]
     text = ",".join(f"{label}={decode_text(value, 'replace')}" for label, value in known)
     return "".join(one if one.isprintable() else "?" for one in text[:200])
@@ -136,7 +136,7 @@ def decode_text(value: Element, errors: str = "strict") -> str:
 
 
 def decode_pem(data: bytes, label: str) -> list[bytes]:
-    """Return the content of each PEM block whose label matches a pattern. Other text is ignored."""
+    """Return the content of each PEM block whose label matches the regex `label`. Ignore other text."""
     blocks = re.findall(f"-----BEGIN {label}-----([^-]*)(-----END )?".encode(), data)
     if not all(end for _, end in blocks):
         raise ValueError("a PEM block is incomplete")
@@ -144,7 +144,7 @@ def decode_pem(data: bytes, label: str) -> list[bytes]:
 
 
 def decode_sequence(data: bytes) -> list[Element]:
-    """Return the elements of a sequence, which is given with its tag and length."""
+    """Return the elements of a DER sequence. `data` includes the sequence's tag and length."""
     ((tag, content),) = decode_elements(data)
     if tag != SEQUENCE:
         raise ValueError(f"expected a DER sequence, found tag {tag}")
@@ -152,7 +152,7 @@ def decode_sequence(data: bytes) -> list[Element]:
 
 
 def decode_elements(data: bytes) -> list[Element]:
-    """Return the elements that follow each other in the data."""
+    """Split `data` into consecutive DER elements."""
     elements, position = [], 0
     while position < len(data):
         tag, length = data[position : position + 2]
@@ -170,7 +170,7 @@ def decode_elements(data: bytes) -> list[Element]:
 
 
 def encode_element(tag: int, content: bytes) -> bytes:
-    """Return an element in DER."""
+    """Encode a tag and its content as a DER element."""
     size = len(content)
     digits = size.to_bytes((size.bit_length() + 7) // 8)
     return (bytes([tag, size]) if size < 0x80 else bytes([tag, 0x80 + len(digits)]) + digits) + content

@@ -1,7 +1,7 @@
 """Reads certificates and keys from PEM files, for the server, the proxies and the client.
 
-A file that cannot be used raises `BadTls`, whose text names the file, the cause and the remedy. What is read
-is written again as plain PEM, because OpenSSL and grpcio each refuse some files that etcd reads.
+An unusable file raises `BadTls`, with a message that names the file, the cause and the remedy. The content is
+re-encoded as standard PEM, because OpenSSL and grpcio each reject some files that etcd accepts.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ if TYPE_CHECKING:
 
     Warn = Callable[[str], None]
 
-# Larger than any bundle of authorities. A path such as /dev/zero must not fill the memory.
+# File size limit, larger than any CA bundle. It keeps a path such as /dev/zero from exhausting memory.
 FILE_BYTES_MAX = 16 << 20
 READ_BYTES_MAX = FILE_BYTES_MAX + 1
 _BEGIN = re.compile(rb"^-----BEGIN ([^\r\n-]+)-----[ \t]*\r?\n", re.MULTILINE)
 _HEADER = re.compile(rb"^.*:.*$", re.MULTILINE)
-# OpenSSL reads certificates with these labels, and Go does not.
+# PEM labels that OpenSSL accepts for certificates but Go does not.
 _OLD_LABELS = ("X509 CERTIFICATE", "TRUSTED CERTIFICATE")
 _TRUSTED_USES, _REJECTED_USES = der.SEQUENCE, 0xA0
 _KEY_LABELS = {
@@ -51,34 +51,35 @@ class MissingFile(BadTls, FileNotFoundError):
 
 
 class ForbiddenFile(BadTls, PermissionError):
-    """This process may not read a certificate or key file."""
+    """This process lacks permission to read a certificate or key file."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyPair:
-    """A certificate, followed by its intermediate authorities, and its key."""
+    """A certificate chain, leaf first, and the leaf's private key."""
 
     certificates: tuple[der.Certificate, ...]
     key_pem: bytes = field(repr=False)
 
 
 def refuse_flaw(flaw: str) -> None:
-    """Raise `BadTls` for the flaw of a file. Takes the place of `warn` under `--strict-certificates`."""
+    """Raise `BadTls` for a flaw in a file. Used as the `warn` callback under `--strict-certificates`."""
     raise BadTls(f"{flaw} (--strict-certificates is set)")
 
 
 def read_certificates(source: Source, warn: Warn = lambda text: None) -> tuple[der.Certificate, ...]:
-    """Return the certificates of a file, at least one. `warn` is called for each flaw that is tolerated."""
+    """Return the certificates in a file (at least one), calling `warn` for each tolerated flaw."""
     return _certificates(_PemFile(source, "certificate", warn))
 
 
 def read_authorities(
     source: Source, warn: Warn = lambda text: None, use: bytes | None = None
 ) -> tuple[der.Certificate, ...]:
-    """Return the certificates of a CA file, at least one.
+    """Return the certificates in a CA file (at least one).
 
     Args:
-        use: an extended key usage. CAs that OpenSSL's marks limit to other uses are left out.
+        use: the OID of an extended key usage. CAs whose OpenSSL trust settings allow only other purposes are
+            omitted.
     """
     file = _PemFile(source, "CA", warn)
     certificates = _certificates(file, use)
@@ -97,7 +98,7 @@ def read_key_pair(cert: Source, key: Source, warn: Warn = lambda text: None) -> 
     try:
         private = serialization.load_der_private_key(content, None, unsafe_skip_rsa_key_validation=True)
     except (ValueError, TypeError, UnsupportedAlgorithm):
-        # OpenSSL and Go also read RSA keys with three primes, and the EC keys of old tools.
+        # Unlike `cryptography`, OpenSSL and Go also read three-prime RSA keys and EC keys from old tools.
         _check_match(cert_file, key_file, [_matches_in_openssl(pair, key_file)])
     else:
         _check_match(cert_file, key_file, [_has_key(one, private.public_key()) for one in certificates])
@@ -107,7 +108,7 @@ def read_key_pair(cert: Source, key: Source, warn: Warn = lambda text: None) -> 
 def read_as_pem(
     ca: Source | None, cert: Source | None, key: Source | None
 ) -> tuple[bytes | None, bytes | None, bytes | None]:
-    """Return the CAs, the certificate and the key of a client as plain PEM, None for what is not given."""
+    """Return a client's CAs, certificate and key as standard PEM, with None for any that is not given."""
     authorities = None if ca is None else certificates_pem(read_authorities(ca, use=der.SERVER_AUTH))
     if cert is None:
         return authorities, None, None
@@ -129,7 +130,7 @@ def encode_pem(label: str, content: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class _Block:
-    """A PEM block. `content` is None if it is damaged."""
+    """A PEM block. `content` is None if the block is corrupt."""
 
     label: str
     line: int
@@ -138,12 +139,12 @@ class _Block:
 
 
 class _PemFile:
-    """The blocks of a file, and the messages about it."""
+    """A parsed PEM file, with helpers to build errors and warnings that name it."""
 
     def __init__(self, source: Source, kind: str, warn: Warn) -> None:
         self._warn = warn
         self.path = "FILE" if isinstance(source, bytes) else str(source)
-        if "-----BEGIN " in self.path:  # the message must not show a key
+        if "-----BEGIN " in self.path:  # do not leak a private key in the error message
             raise BadTls(f"the {kind} is PEM text where a path is expected; give the path of a file")
         self.name = f"the {kind} data" if isinstance(source, bytes) else f"{kind} file {source}"
         self.data = source if isinstance(source, bytes) else self._read(source)
@@ -216,7 +217,8 @@ def _is_trusted_for(
     use: bytes, authority: der.Certificate, marks: dict[int, set[bytes]], file: _PemFile
 ) -> bool:
     uses = {use, der.ANY_USAGE}
-    if uses & marks.get(_REJECTED_USES, set()):  # to leave it out would not keep others from sending it
+    # Skipping the CA is not enough: the remote end could still send it
+    if uses & marks.get(_REJECTED_USES, set()):
         raise file.error(f"marks {authority} as not trusted", "remove that certificate from the file")
     return bool(uses & marks.get(_TRUSTED_USES, uses))
 
@@ -235,7 +237,7 @@ def _certificate(file: _PemFile, block: _Block) -> der.Certificate | None:
 
 
 def _marks(block: _Block) -> dict[int, set[bytes]]:
-    """Return the trusted and the rejected uses that follow a certificate. Raises `ValueError`."""
+    """Return the trusted and rejected purposes that OpenSSL appends to a certificate. Raises `ValueError`."""
     _, *marks = der.decode_elements(block.content or b"")
     lists = (one for _, content in marks for one in der.decode_elements(content))
     return {
@@ -246,7 +248,7 @@ def _marks(block: _Block) -> dict[int, set[bytes]]:
 
 
 def _private_key(file: _PemFile) -> tuple[str, bytes]:
-    """Return the label and the content of the first key. As in Go, the content decides about the format."""
+    """Return the label and content of the first key. As in Go, the format is detected from the content."""
     block = next((one for one in file.blocks if one.label.endswith("PRIVATE KEY")), None)
     if block is None:
         raise file.error(*_why_missing(file, "key"))
@@ -264,7 +266,7 @@ def _private_key(file: _PemFile) -> tuple[str, bytes]:
 
 
 def _has_key(certificate: der.Certificate, key: object) -> bool | None:
-    """Return whether this is the public key of the certificate; None if that cannot be read."""
+    """Return whether `key` is the certificate's public key, or None if that key cannot be parsed."""
     try:
         return serialization.load_der_public_key(certificate.public_key) == key
     except (ValueError, UnsupportedAlgorithm):

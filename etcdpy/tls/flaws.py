@@ -1,7 +1,8 @@
-"""The flaws of a chain that etcd refuses and that are tolerated with a warning, unless the setup is strict.
+"""Detects chain flaws that etcd rejects but that we tolerate with a warning, except in strict mode.
 
-Each leaves a chain of valid signatures from a trusted CA, within all limits of time, use and names, so it
-gives nobody another's identity. `verifier` has two more, about host names. docs/operate/tls.md lists all.
+A chain with such a flaw still has valid signatures from a trusted CA and satisfies all time, usage and name
+constraints, so it allows no impersonation. `verifier` handles two more flaws, which concern host names.
+docs/operate/tls.md lists all of them.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ _NETSCAPE_CA_FOR_TLS = 0x04
 
 
 def find_flaws(path: Sequence[der.Certificate], sent: Sequence[der.Certificate]) -> Iterator[str]:
-    """Yield a description of each flaw of a path that is valid otherwise."""
+    """Yield a description of each flaw in an otherwise valid certificate path."""
     for one in dict.fromkeys((*path, *sent)):
         if one.serial < 0:
             yield f"certificate {one} is malformed: its serial number is negative"
@@ -36,10 +37,10 @@ def find_flaws(path: Sequence[der.Certificate], sent: Sequence[der.Certificate])
 
 
 def is_unmarked_root(certificate: der.Certificate, trusted: Sequence[der.Certificate]) -> bool:
-    """Return whether a certificate of the CA file is a root CA, although it has no basic constraints.
+    """Return whether a certificate in the CA file is a root CA even though it has no basic constraints.
 
-    A CA file may also pin the certificates of single clients and members. Those must not sign others, so any
-    sign of such a use counts against a certificate.
+    A CA file may also pin the certificates of individual clients and members. A pinned certificate must not
+    act as a CA, so any indication that the certificate is a leaf disqualifies it.
     """
     extensions = (der.BASIC_CONSTRAINTS, der.EXTENDED_KEY_USAGE, der.ALTERNATIVE_NAME_OID)
     if any(certificate.extension(oid) is not None for oid in extensions):

@@ -1,8 +1,8 @@
-"""Says who a certificate is and whether its chain is revoked, for both ports and the gRPC proxy.
+"""Extracts names from certificates and checks revocation, for both ports and the gRPC proxy.
 
-`chains` verifies chains and signatures. Names are read as in Go. The user is the last common name. For hosts
-only subject alternative names count, a wildcard matches exactly one label, and an IP address only matches an
-address. All functions raise `BadCertificate` if they cannot read the certificate.
+Chains and signatures are verified in `chains`. Names are interpreted as in Go. The user name is the last
+common name. Hosts are matched only against subject alternative names: a wildcard matches exactly one label,
+and an IP address matches only an IP entry. All functions raise `BadCertificate` for a malformed certificate.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ if TYPE_CHECKING:
     from etcdpy.tls.settings import FileContent
 
 COMMON_NAME_OID = b"\x55\x04\x03"
-# A complete PEM block, except for a revocation list with another label than ours.
+# Matches a complete PEM block, unless it is a revocation list with a label other than "X509 CRL".
 _PEM_BLOCK = re.compile(rb"-----BEGIN (X509 CRL|(?![^-]*CRL)[^-]+)-----[^-]*-----END \1-----")
-# What remains of any other block, or of DER, which always has the tag of an object identifier.
+# Matches leftovers in a CRL file: a stray PEM marker, or DER data, which always contains an OID tag.
 _UNREAD_LIST = re.compile(rb"--(?:BEGIN|END) |\x06")
 
-# A name without the differences that do not count: string types, ASCII case, and repeated spaces.
+# A distinguished name normalized for comparison: string types, ASCII case and repeated spaces are ignored.
 NameKey = tuple[tuple[bytes, str], ...]
 
 
@@ -46,17 +46,17 @@ def common_name(certificate: bytes) -> str:
 
 
 def common_names_for_host(certificate: bytes, host: str) -> list[str]:
-    """Return the common names that match a host, if the certificate has no other host names."""
+    """Return the common names that match `host`, provided the certificate has no DNS alternative names."""
     if is_address(host) or alternative_names(certificate)[0]:
         return []
     subject = decode(certificate).subject
     names = [der.decode_text(value, "replace") for oid, value in subject if oid == COMMON_NAME_OID]
-    # A wildcard needs two labels after it.
+    # A wildcard must be followed by at least two labels.
     return [one for one in names if matches_host(one, host) and not re.fullmatch(r"\*\.[^.]*", one)]
 
 
 def alternative_names(certificate: bytes) -> tuple[list[str], list[str]]:
-    """Return the host names and the addresses of a DER certificate, without the common name."""
+    """Return the DNS names and the IP addresses among a DER certificate's subject alternative names."""
     names = decode(certificate).alternative_names
     try:
         hosts = [value.decode() for tag, value in names if tag == der.DNS_NAME]
@@ -89,13 +89,13 @@ def is_address(host: str) -> bool:
 
 
 class RevocationLists:
-    """The revocation lists in one file, which is read again when it changes.
+    """The certificate revocation lists in one file, which is reloaded when it changes.
 
-    Each certificate that a client sends is looked up by its serial number, as in etcd. Its authorities in the
-    CA file are looked up too. The verified path cannot be used for that: it ends at the first trusted
+    As in etcd, each certificate that a client sends is looked up by serial number. Its issuers in the CA file
+    are looked up too. The verified path is not sufficient for this, because it stops at the first trusted
     certificate.
 
-    The constructor raises `BadCertificate` if the file cannot be used.
+    The constructor raises `BadCertificate` if the file is unusable.
     """
 
     def __init__(self, path: Path) -> None:
@@ -103,12 +103,12 @@ class RevocationLists:
         (self._content,) = self._files.read()
         self._serials = _read_lists(self._content)
         self._trusted: Sequence[der.Certificate] | None = None
-        """The authorities that are in `_valid` and `_revoked`."""
+        """The trusted CAs from which `_valid` and `_revoked` were computed."""
         self._valid: list[der.Certificate] = []
         self._revoked: list[der.Certificate] = []
 
     def check(self, sent: Sequence[der.Certificate], trusted: Sequence[der.Certificate]) -> None:
-        """Raise `BadCertificate` if the other side's chain is revoked, or if that cannot be found out."""
+        """Raise `BadCertificate` if the received chain is revoked or its status cannot be determined."""
         self._reload_if_changed()
         if not any(self._serials.values()):
             return
@@ -116,7 +116,7 @@ class RevocationLists:
             self._sort_authorities(trusted)
         for certificate in sent:
             own = self._serials.get(name_key(certificate.issuer))
-            # Serial numbers are unique only within an issuer, so its own list takes precedence.
+            # Serial numbers are unique only per issuer, so use only the issuer's list if there is one.
             if any(certificate.serial in one for one in (self._serials.values() if own is None else [own])):
                 raise BadCertificate(f"certificate serial {certificate.serial:x} has been revoked")
             issuer = _revoked_issuer(certificate, self._revoked, self._valid)
@@ -130,10 +130,10 @@ class RevocationLists:
             self._content, self._trusted = content, None
 
     def _sort_authorities(self, trusted: Sequence[der.Certificate]) -> None:
-        """Divide the trusted authorities into valid ones, and those that are revoked or below such a one."""
+        """Split the trusted CAs into valid and revoked. A CA below a revoked CA also counts as revoked."""
         valid = list(trusted)
         revoked: list[der.Certificate] = []
-        # A root cannot revoke itself; its serial number may equal that of a certificate that it has issued.
+        # Skip roots: a root cannot revoke itself, and may share its serial with a certificate it issued.
         found = [
             one
             for one in valid
@@ -155,7 +155,7 @@ def _read_lists(file: FileContent) -> dict[NameKey, set[int]]:
     serials: dict[NameKey, set[int]] = {}
     try:
         blocks = der.decode_pem(data, "X509 CRL")
-        # To skip a list would let its certificates in. Without zero bytes, a part in UTF-16 is noticed too.
+        # A skipped list would let revoked certificates pass. Removing NUL bytes also exposes UTF-16 text.
         if blocks and _UNREAD_LIST.search(_PEM_BLOCK.sub(b"", data).replace(b"\0", b"")):
             raise ValueError("a part of it is a damaged PEM block, or is in DER or UTF-16")
         for one in blocks or [data]:
@@ -169,13 +169,16 @@ def _read_lists(file: FileContent) -> dict[NameKey, set[int]]:
 def _revoked_issuer(
     certificate: der.Certificate, revoked: Sequence[der.Certificate], valid: Sequence[der.Certificate]
 ) -> der.Certificate | None:
-    """Return a revoked authority that may have issued the certificate, unless a valid one certainly has."""
+    """Return a revoked CA that may have issued the certificate, unless a valid CA provably issued it."""
     found = next((one for one in revoked if _is_issuer(one, certificate) is not False), None)
     return None if found is None or any(_is_issuer(one, certificate) for one in valid) else found
 
 
 def _is_issuer(authority: der.Certificate, certificate: der.Certificate) -> bool | None:
-    """Return whether the authority has signed the certificate; None if only the names can be compared."""
+    """Return whether `authority` signed the certificate.
+
+    Return None if the names match but the signature cannot be checked.
+    """
     if name_key(authority.subject) != name_key(certificate.issuer):
         return False
     try:
@@ -189,7 +192,7 @@ def _is_issuer(authority: der.Certificate, certificate: der.Certificate) -> bool
 
 
 def name_key(name: der.Name) -> NameKey:
-    """Return a name in the form in which OpenSSL compares it."""
+    """Normalize a distinguished name for comparison, as OpenSSL does."""
     texts = ((oid, lower_ascii(der.decode_text(value, "replace"))) for oid, value in name)
     return tuple((oid, " ".join(re.findall(r"\S+", text, re.ASCII))) for oid, text in texts)
 

@@ -1,4 +1,4 @@
-"""Checks the TLS files that the flags of a member name, without opening a port or writing anything."""
+"""Checks the TLS files in a member's configuration, without opening a port or writing anything."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Checks the alternative names of certificates against the name constraints of the CAs above them.
+"""Checks the subject alternative names of certificates against the name constraints of their CAs.
 
-The rules are Go's reading of RFC 5280, section 4.2.1.10: host names, addresses, e-mail addresses and URIs
-count. The common name does only where it stands for a host, which it never does in Go.
+The rules follow Go's interpretation of RFC 5280, section 4.2.1.10, and cover DNS names, IP addresses, email
+addresses and URIs. The common name is checked only when we accept it as a host name, which Go never does.
 Malformed constraints and names raise `ValueError`.
 """
 
@@ -27,10 +27,10 @@ _DOMAIN = re.compile(rb"[!-\-/-~]+(\.[!-\-/-~]+)*")
 
 
 def check_name_constraints(path: Sequence[der.Certificate], hosts: Sequence[str] = ()) -> None:
-    """Raise `BadCertificate` if a certificate has a name that a later one of the path may not sign.
+    """Raise `BadCertificate` if a certificate in `path` violates the name constraints of a CA above it.
 
     Args:
-        hosts: further host names of the first certificate.
+        hosts: additional host names to check for the leaf.
     """
     further = tuple((der.DNS_NAME, host.encode()) for host in hosts)
     for position, authority in enumerate(path):
@@ -72,19 +72,19 @@ def read_constraints(authority: der.Certificate) -> tuple[list[der.Element], lis
 
 
 def _is_range(value: bytes) -> bool:
-    """Return whether a value is an address, followed by a mask of leading ones."""
+    """Return whether `value` is an IP address followed by a valid CIDR netmask."""
     mask = "".join(f"{byte:08b}" for byte in value[len(value) // 2 :])
     return len(value) in (8, 32) and "01" not in mask
 
 
 def _is_allowed(kind: int, name: bytes, permitted: list[der.Element], excluded: list[der.Element]) -> bool:
     if kind != der.IP_ADDRESS:
-        _host_of(kind, name)  # Go refuses a malformed name even without a constraint of its kind
+        _host_of(kind, name)  # Go rejects a malformed name even if no constraint covers its type
     inside = [_is_within(kind, name, one) for tag, one in permitted if tag == kind]
     if inside and not any(inside):
         return False
     for constraint in (one for tag, one in excluded if tag == kind):
-        # A wildcard also stands for the excluded name.
+        # A wildcard name that covers an excluded name is excluded too.
         first, _, parent = (b"" if kind == der.IP_ADDRESS else _host_of(kind, name)).partition(b".")
         is_covered = first.startswith(b"*") and b"" != parent == constraint.lower().partition(b".")[2]
         if is_covered or _is_within(kind, name, constraint):

@@ -1,4 +1,4 @@
-"""Creates OpenSSL's contexts from certificates in memory, and reads the chains of its connections."""
+"""Loads in-memory certificates into OpenSSL contexts, and extracts received chains from connections."""
 
 from __future__ import annotations
 
@@ -21,26 +21,26 @@ if TYPE_CHECKING:
 
 
 def load_key_pair(context: ssl.SSLContext, pair: KeyPair) -> None:
-    """Give a context its own certificate. Raises `OSError`."""
+    """Load our certificate chain and private key into `context`. Raises `OSError`."""
     with as_file(certificates_pem(pair.certificates) + pair.key_pem) as path:
         context.load_cert_chain(path)
 
 
 def load_authorities(context: ssl.SSLContext, trusted: Iterable[der.Certificate]) -> None:
-    """Let a context trust these certificates. One that OpenSSL cannot parse is left out."""
+    """Add trusted CAs to `context`, skipping any that OpenSSL cannot parse."""
     for certificate in trusted:
         with contextlib.suppress(ssl.SSLError):
             context.load_verify_locations(cadata=certificate.data)
 
 
 def load_anchor(context: ssl.SSLContext, pem: bytes) -> None:
-    """Load a certificate with marks of trust, which OpenSSL reads only from files. Raises `OSError`."""
+    """Load a certificate with trust settings, which OpenSSL reads only from files. Raises `OSError`."""
     with as_file(pem) as path:
         context.load_verify_locations(path)
 
 
 def system_authorities(use: bytes = der.SERVER_AUTH) -> tuple[der.Certificate, ...]:
-    """Return the CAs that the system trusts. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace its paths."""
+    """Return the system's trusted CAs. `SSL_CERT_FILE` and `SSL_CERT_DIR` override the default paths."""
     defaults = ssl.get_default_verify_paths()
     paths = [Path(defaults.cafile)] if defaults.cafile else []
     for directory in os.environ.get(defaults.openssl_capath_env, defaults.openssl_capath).split(os.pathsep):
@@ -50,7 +50,7 @@ def system_authorities(use: bytes = der.SERVER_AUTH) -> tuple[der.Certificate, .
     for path in dict.fromkeys(Path(os.path.realpath(one)) for one in paths if os.path.isfile(one)):
         with contextlib.suppress(BadTls):
             found += read_authorities(path, use=use)
-    if hasattr(ssl, "enum_certificates"):  # Windows keeps them in a store
+    if hasattr(ssl, "enum_certificates"):  # Windows keeps its CAs in a certificate store
         for data in ssl.create_default_context().get_ca_certs(binary_form=True):
             with contextlib.suppress(ValueError):
                 found.append(der.decode_certificate(data))
@@ -58,9 +58,9 @@ def system_authorities(use: bytes = der.SERVER_AUTH) -> tuple[der.Certificate, .
 
 
 def received_chain(connection: ssl.SSLObject | ssl.SSLSocket) -> tuple[bytes, ...]:
-    """Return the certificates that the other side has sent, its own first. Raises `BadCertificate`."""
+    """Return the certificate chain that the remote end sent, leaf first. Raises `BadCertificate`."""
     method = "get_unverified_chain"
-    # The method is public since Python 3.13. The object behind the connection has had it since 3.10.
+    # `get_unverified_chain` is public since Python 3.13; the private `_sslobj` has had it since 3.10.
     private: Any = getattr(connection, "_sslobj", None)
     if hasattr(connection, method):
         chain: list[bytes] = getattr(connection, method)()
@@ -74,7 +74,10 @@ def received_chain(connection: ssl.SSLObject | ssl.SSLSocket) -> tuple[bytes, ..
 
 
 def decode_certificate_message(message: bytes, *, is_tls13: bool) -> tuple[bytes, ...]:
-    """Return the certificates in a handshake message (RFC 8446, 4.4.2). OpenSSL refuses a malformed one."""
+    """Return the certificates in a TLS Certificate message (RFC 8446, section 4.4.2).
+
+    The message is not validated here, because OpenSSL rejects malformed messages.
+    """
     position = 4 + (1 + int.from_bytes(message[4:5]) if is_tls13 else 0) + 3
     certificates = []
     while position < len(message):

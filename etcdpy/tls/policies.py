@@ -1,4 +1,4 @@
-"""Follows the certificate policies along a path (RFC 5280, section 6.1). As in etcd, any policy will do."""
+"""Validates certificate policies along a path (RFC 5280, section 6.1). Like etcd, accepts any policy."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ _REQUIRE_POLICY, _INHIBIT_MAPPING = 0x80, 0x81
 
 
 def lacks_required_policy(path: Sequence[der.Certificate]) -> bool:
-    """Return whether a path of well-formed certificates requires a policy, and none holds for all of it.
+    """Return whether the path requires a policy but no policy is valid for the whole path.
+
+    The certificates must be well-formed.
 
     Raises:
         BadCertificate: a CA maps anyPolicy.
@@ -23,9 +25,9 @@ def lacks_required_policy(path: Sequence[der.Certificate]) -> bool:
     if len(path) == 1:
         return False
     leaf, *intermediates, _ = path
-    # The policies that the next certificate can continue. The rest of the RFC's tree is not needed.
+    # The policies acceptable in the next certificate. The rest of RFC 5280's policy tree is not needed.
     expected = {_ANY}
-    # Each counter is the number of certificates until its limit applies.
+    # Each counter holds the number of certificates left before its constraint takes effect.
     until_required = until_no_mapping = until_no_any = len(path)
     has_policies = True
     for authority in reversed(intermediates):
@@ -45,7 +47,7 @@ def lacks_required_policy(path: Sequence[der.Certificate]) -> bool:
 
 
 def _continue(expected: set[bytes], certificate: der.Certificate, *, allows_any: bool) -> set[bytes]:
-    """Return the policies that hold down to this certificate."""
+    """Return the policies that are valid for the path down to and including `certificate`."""
     own = {der.decode_elements(one)[0][1] for _, one in certificate.sequence(der.POLICIES)}
     valid = own - {_ANY} if _ANY in expected else own & expected
     return valid | expected if _ANY in own and allows_any else valid

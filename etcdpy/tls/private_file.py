@@ -1,4 +1,4 @@
-"""Gives keys and certificates in memory a path, because Python lets OpenSSL read them only from files."""
+"""Exposes in-memory keys and certificates as files, because Python's `ssl` loads them only from a path."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ if TYPE_CHECKING:
 
 
 def has_files_in_memory() -> bool:
-    """Return whether this system offers a file that is on no disk."""
+    """Return whether this system supports anonymous in-memory files (memfd)."""
     return hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir()
 
 
 @contextlib.contextmanager
 def as_file(data: bytes) -> Iterator[str]:
-    """Yield the path of a private file with the data. On Linux it exists only in memory."""
+    """Yield the path of a private temporary file containing `data`. On Linux, the file is in memory."""
     descriptor = None
     if has_files_in_memory():
-        with contextlib.suppress(OSError):  # a filter of system calls may forbid it
+        with contextlib.suppress(OSError):  # a seccomp filter may block the system call
             descriptor = os.memfd_create("tls")
     if descriptor is not None:
         with open(descriptor, "wb") as file:

@@ -1,4 +1,4 @@
-"""The settings of one side of TLS connections: files, versions, cipher suites, and whom it accepts."""
+"""TLS settings for one end of a connection: files, versions, cipher suites and allowed remote names."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class FileContent:
-    """The bytes of a file, or the error of reading it. In a message it stands for the path."""
+    """The content of a file, or the error raised when reading it. `str()` returns the path."""
 
     path: Path
     data: bytes | OSError | ValueError = field(repr=False)
@@ -33,8 +33,7 @@ class FileContent:
 # The path of a file, or its content.
 Source = bytes | str | Path | FileContent
 
-# Go's names of the TLS 1.2 cipher suites that OpenSSL supports. Those of TLS 1.3 cannot be selected, as in
-# Go.
+# Maps Go's TLS 1.2 cipher suite names to OpenSSL's. As in Go, TLS 1.3 suites are not configurable.
 OPENSSL_NAMES = {
     "TLS_RSA_WITH_AES_128_CBC_SHA": "AES128-SHA",
     "TLS_RSA_WITH_AES_256_CBC_SHA": "AES256-SHA",
@@ -65,14 +64,14 @@ VERSIONS = {
     "TLS1.3": ssl.TLSVersion.TLSv1_3,
 }
 
-# Python's default suites without DHE, which Go does not have either.
+# Python's default cipher suites minus DHE, which Go does not support.
 DEFAULT_SUITES = "ECDH+AESGCM:ECDH+CHACHA20:ECDH+AES:!aNULL:!eNULL:!aDSS:!SHA1:!AESCCM"
-# Level 1 allows RSA keys from 1024 bits, as Go does. Versions and suites are limited separately.
+# Security level 1 allows RSA keys of 1024 bits, as Go does. Versions and suites are restricted separately.
 SECURITY_LEVEL = "@SECLEVEL=1"
-# An option of OpenSSL 3.2 for which Python has no name.
+# An OpenSSL 3.2 option that Python's `ssl` module does not export.
 OP_NO_RX_CERTIFICATE_COMPRESSION = 1 << 33
 
-# Times of the last changes, size and inode of a file; None for a missing file.
+# A file's mtime, ctime, size and inode number, or None if the file is missing.
 Stamp = tuple[int, int, int, int] | None
 Stamps = tuple[Stamp, ...]
 
@@ -83,17 +82,17 @@ class BadTls(OSError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Setup:
-    """The settings of a listener, or of outgoing connections.
+    """The TLS settings of a listener or of outgoing connections.
 
     Attributes:
-        cert, key: our own certificate, if any.
-        verifies: whether the other side needs a valid certificate.
-        is_strict: refuse the flaws of the other side's certificates that otherwise cause a warning.
-        has_strict_files: also refuse the flaws of our own files.
-        ca: the trusted authorities; None for those of the system.
-        crl: revocation lists for the other side's certificates.
-        allowed_common_names, allowed_hosts: if there are any, the other side's certificate must have one.
-        protocols: the names for ALPN.
+        cert, key: our own certificate and private key, if any.
+        verifies: whether the remote end must present a valid certificate.
+        is_strict: reject remote certificates with flaws that would otherwise only cause a warning.
+        has_strict_files: also reject flaws in our own files.
+        ca: the trusted CAs; None for the system's CAs.
+        crl: revocation lists for remote certificates.
+        allowed_common_names, allowed_hosts: if not empty, the remote certificate must match an entry.
+        protocols: the ALPN protocol names.
     """
 
     is_server: bool
@@ -113,7 +112,7 @@ class Setup:
 
 
 def file_stamps(sources: Iterable[Source | None]) -> Stamps:
-    """Return the stamps of the sources that are files."""
+    """Return the `file_stamp` of each source that is a file path."""
     return tuple(file_stamp(Path(one)) for one in sources if isinstance(one, str | Path))
 
 
@@ -127,15 +126,15 @@ def file_stamp(path: Path) -> Stamp:
 
 
 def path_or_none(text: str) -> Path | None:
-    """Return the path in a flag, None if the flag is empty."""
+    """Convert a flag value to a path, or to None if the value is empty."""
     return Path(text) if text else None
 
 
 def configure_protocol(context: ssl.SSLContext, setup: Setup) -> None:
     """Set TLS versions, cipher suites and application protocols. Raises `BadTls`."""
-    # No session tickets: connections are few and long.
+    # Disable session tickets: connections are few and long-lived.
     context.options |= ssl.OP_NO_TICKET | ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION
-    if ssl.OPENSSL_VERSION_INFO >= (3, 2):  # a compressed chain could not be read during the handshake
+    if ssl.OPENSSL_VERSION_INFO >= (3, 2):  # our message callback cannot read a compressed chain
         context.options |= OP_NO_RX_CERTIFICATE_COMPRESSION
     if setup.is_server:
         context.num_tickets = 0

@@ -1,4 +1,4 @@
-"""Turns the flags of a member into the TLS settings of its ports, and logs what happens to their files."""
+"""Builds the TLS settings of a member's ports from its flags, and logs certificate reloads and flaws."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def client_port_setup(config: Config, protocols: Sequence[str]) -> Setup:
-    """Return the settings of the client port. Without a certificate, make one (`--auto-tls`)."""
+    """Return the TLS settings of the client port, creating a certificate if none is set (`--auto-tls`)."""
     cert, key = config.cert_file, config.key_file
     if not cert:  # the flags for certificate files take precedence over --auto-tls, as in etcd
         cert, key = _self_signed(
@@ -26,7 +26,7 @@ def client_port_setup(config: Config, protocols: Sequence[str]) -> Setup:
         )
     return replace(
         _listener(config, cert, key, protocols),
-        # A trusted CA is enough to require certificates, as in etcd.
+        # As in etcd, setting a trusted CA file is enough to require client certificates.
         verifies=config.client_cert_auth or bool(config.trusted_ca_file),
         ca=config.trusted_ca_file or None,
         crl=path_or_none(config.client_crl_file),
@@ -35,7 +35,7 @@ def client_port_setup(config: Config, protocols: Sequence[str]) -> Setup:
 
 
 def peer_setups(config: Config) -> tuple[Setup, Setup]:
-    """Return the settings of the peer port and those of the connections to other members."""
+    """Return the TLS settings for incoming and for outgoing peer connections."""
     cert, key = config.peer_cert_file, config.peer_key_file
     is_self_signed = config.peer_auto_tls and not cert
     if is_self_signed:
@@ -53,7 +53,7 @@ def peer_setups(config: Config) -> tuple[Setup, Setup]:
         is_server=False,
         cert=config.peer_client_cert_file or incoming.cert,
         key=config.peer_client_key_file or incoming.key,
-        # A self-signed certificate of another member cannot be verified; TLS only encrypts.
+        # A peer's self-signed certificate cannot be verified, so TLS provides only encryption.
         verifies=not is_self_signed,
         crl=None,
     )
@@ -86,7 +86,7 @@ def _self_signed(config: Config, port: str, urls: Iterable[Url]) -> tuple[str, s
 
 
 class LoggingObserver(Observer):
-    """Logs reloads and tolerated flaws. `files` names the files in the messages."""
+    """Logs certificate reloads and tolerated flaws. `files` describes the files in the log messages."""
 
     def __init__(self, log: Logger, files: str) -> None:
         self._log = log
@@ -97,9 +97,9 @@ class LoggingObserver(Observer):
         self._log.info(f"reloaded {self._files}")
 
     def reload_failed(self, error: str) -> None:
-        """Log the reason."""
+        """Log why the reload failed."""
         self._log.error(f"failed to reload {self._files}; the previous ones stay in use", error=error)
 
     def tolerated(self, flaw: str) -> None:
-        """Log a warning."""
+        """Log a warning about a tolerated flaw."""
         self._log.warn("accepted a certificate or file with a flaw; etcd may refuse it", flaw=flaw)

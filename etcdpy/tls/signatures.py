@@ -1,4 +1,4 @@
-"""Verifies the signature of a certificate, with the algorithms and key sizes that Go accepts, and SHA-224."""
+"""Verifies certificate signatures. Accepts the same algorithms and key sizes as Go, plus SHA-224."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from etcdpy.tls.certificates import BadCertificate
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-# Larger keys and exponents would let a stranger make the event loop compute for a long time.
+# Larger RSA keys and exponents would let an unauthenticated client block the event loop for a long time.
 RSA_BITS_MIN, RSA_BITS_MAX, RSA_EXPONENT_MAX = 1024, 8192, 2**31 - 1
 CURVES = ("secp256r1", "secp384r1", "secp521r1")
-# Go has P-224 for certificates, but not for handshakes.
+# Go supports P-224 in certificate signatures, but not in handshakes.
 CA_CURVES = ("secp224r1", *CURVES)
-# A chain with a flaw needs 112 bits of security.
+# Minimum RSA key size (112-bit security) in a chain with a tolerated flaw.
 RSA_BITS_STRONG = 2048
 _PKCS1, _X962, _SHA2 = map(bytes.fromhex, ("2a864886f70d0101", "2a8648ce3d", "6086480165030402"))
 _RSA, _MGF1, _RSA_PSS = (_PKCS1 + bytes([last]) for last in (1, 8, 10))
@@ -27,7 +27,7 @@ _EC, _ED25519, _NULL = _X962 + b"\x02\x01", b"\x2b\x65\x70", (0x05, b"")
 # P-224, P-256, P-384 and P-521.
 _PARSED_CURVES = tuple(map(bytes.fromhex, ("2b81040021", "2a8648ce3d030107", "2b81040022", "2b81040023")))
 _HASHES = (hashes.SHA256(), hashes.SHA384(), hashes.SHA512(), hashes.SHA224(), hashes.SHA1())
-# The last numbers of the identifiers are in the order of `_HASHES`.
+# The OID suffixes below are listed in the same order as `_HASHES`.
 _RSA_HASHES = {_PKCS1 + bytes([last]): one for last, one in zip((11, 12, 13, 14, 5), _HASHES, strict=True)}
 _ECDSA_HASHES = {
     _X962 + b"\x04" + bytes(last): one
@@ -39,7 +39,7 @@ PublicKey = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519Public
 
 
 def public_key(certificate: der.Certificate, curves: Sequence[str] = CURVES) -> PublicKey:
-    """Return the key of a certificate. Raises `BadCertificate` if etcd does not support it."""
+    """Return a certificate's public key. Raises `BadCertificate` if etcd does not support the key."""
     try:
         (_, algorithm), _ = der.decode_sequence(certificate.public_key)
         key = serialization.load_der_public_key(certificate.public_key)
@@ -58,7 +58,7 @@ def public_key(certificate: der.Certificate, curves: Sequence[str] = CURVES) -> 
 
 
 def check_key_encoding(certificate: der.Certificate) -> None:
-    """Raise `ValueError` for a key that Go does not parse. It skips keys of unknown algorithms."""
+    """Raise `ValueError` if Go cannot parse the public key. Like Go, skip unknown algorithms."""
     (_, algorithm), (_, bits) = der.decode_sequence(certificate.public_key)
     (_, oid), *parameters = der.decode_elements(algorithm)
     if oid == _EC and parameters not in [[(der.OID, curve)] for curve in _PARSED_CURVES]:
@@ -87,7 +87,7 @@ def check_signature(certificate: der.Certificate, issuer: der.Certificate) -> No
 
 
 def is_self_signed(certificate: der.Certificate) -> bool:
-    """Return whether a certificate is its own issuer. Old roots have signed themselves with SHA-1."""
+    """Return whether a certificate is self-signed. SHA-1 is accepted here because old roots use it."""
     return certificate.subject == certificate.issuer and _has_signed(
         public_key(certificate, CA_CURVES), certificate
     )
@@ -102,7 +102,10 @@ def signature_hash(certificate: der.Certificate) -> str:
 
 
 def check_strength(path: Sequence[der.Certificate]) -> None:
-    """Raise `BadCertificate` for short RSA keys. Go accepts them, but only in a chain without flaws."""
+    """Raise `BadCertificate` if a path with a tolerated flaw has a short RSA key.
+
+    Go accepts short keys, but only in chains without flaws.
+    """
     for certificate in path:
         key = public_key(certificate, CA_CURVES)
         if isinstance(key, rsa.RSAPublicKey) and key.key_size < RSA_BITS_STRONG:
@@ -125,14 +128,14 @@ def _has_signed(key: PublicKey, certificate: der.Certificate) -> bool:
         elif isinstance(key, ed25519.Ed25519PublicKey) and oid == _ED25519:
             key.verify(signature, signed)
         else:
-            return False  # made with a key of another type
+            return False  # the signature algorithm does not match the key type
     except (InvalidSignature, UnsupportedAlgorithm, ValueError):
         return False
     return True
 
 
 def _read_algorithm(certificate: der.Certificate) -> tuple[bytes, hashes.HashAlgorithm]:
-    """Return the identifier and the hash of the signature's algorithm. Raises `ValueError` if unknown."""
+    """Return the OID and the hash of the signature algorithm. Raises `ValueError` if it is unknown."""
     _, (_, algorithm), _ = der.decode_sequence(certificate.data)
     (_, oid), *parameters = der.decode_elements(algorithm)
     digest: hashes.HashAlgorithm | None = _RSA_HASHES.get(oid) or _ECDSA_HASHES.get(oid)
@@ -146,7 +149,7 @@ def _read_algorithm(certificate: der.Certificate) -> tuple[bytes, hashes.HashAlg
 
 
 def _pss_hash(parameters: bytes) -> hashes.HashAlgorithm | None:
-    """Return the hash of RSA-PSS, if its mask uses the same one and its salt has the hash's length."""
+    """Return the hash in RSA-PSS parameters, or None unless the mask hash and the salt length match it."""
     (_, hashing), (_, mask), (_, salt), *trailer = der.decode_elements(parameters)
     (_, oid), *_ = der.decode_sequence(hashing)
     (_, mask_oid), (_, mask_hashing) = der.decode_sequence(mask)

@@ -1,6 +1,7 @@
-"""Checks that Go parses a certificate. `der` reads more than Go does, so that errors can name a certificate.
+"""Checks that Go could parse a certificate.
 
-etcd refuses a connection if it cannot parse any of the certificates that were sent, also an unused one.
+The `der` module is more lenient than Go, so that error messages can name the certificate. etcd rejects a
+connection if any certificate that was sent is unparsable, even an unused one.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from etcdpy.tls.name_constraints import KINDS, NAME_CONSTRAINTS_OID, read_constr
 from etcdpy.tls.signatures import check_key_encoding
 
 _SET, _FIRST, _SECOND = 0x31, 0x80, 0x81
-# Go reads no element that is nested deeper.
+# The maximum DER nesting depth that Go parses in a certificate.
 _DEPTH_MAX = 6
 _ISSUER_ACCESS = bytes.fromhex("2b06010505070101")
 _MAY_BE_CRITICAL = frozenset(
@@ -36,7 +37,7 @@ _SHAPES: dict[bytes, tuple[int, int | None]] = {
     der.INHIBIT_ANY_POLICY: (der.INTEGER, None),
     _ISSUER_ACCESS: (der.SEQUENCE, der.SEQUENCE),
 }
-# What each string type may contain in a name: UTF8, Numeric, Printable, T61, IA5 and BMP.
+# The characters allowed in a name, by ASN.1 string type: UTF8, Numeric, Printable, T61, IA5 and BMP.
 _STRINGS = {
     tag: re.compile(pattern, re.DOTALL)
     for tag, pattern in {
@@ -56,7 +57,7 @@ _URI_HOST = re.compile(r"(\[[^] ]*\]|[^ \\^`{|}:]*)(:[0-9]*)?")
 
 
 def check_syntax(certificate: der.Certificate) -> None:
-    """Raise `BadCertificate` if Go does not parse a certificate. A negative serial number passes."""
+    """Raise `BadCertificate` if Go cannot parse the certificate. A negative serial number is allowed."""
     try:
         _check_encoding(certificate.data)
         if not 1 <= certificate.version <= 3:
@@ -76,7 +77,7 @@ def check_syntax(certificate: der.Certificate) -> None:
 
 
 def check_critical_extensions(certificate: der.Certificate) -> None:
-    """Raise `BadCertificate` if a well-formed certificate has a critical extension that Go does not apply."""
+    """Raise `BadCertificate` if a well-formed certificate has a critical extension unknown to Go."""
     known = set(_MAY_BE_CRITICAL)
     if any(kind in KINDS for kind, _ in certificate.alternative_names):
         known.add(der.ALTERNATIVE_NAME_OID)
@@ -87,7 +88,7 @@ def check_critical_extensions(certificate: der.Certificate) -> None:
 
 
 def _check_encoding(data: bytes, depth: int = _DEPTH_MAX) -> None:
-    """Raise `ValueError` for forms that BER allows and DER does not."""
+    """Raise `ValueError` for encodings that are valid BER but not valid DER."""
     elements = der.decode_elements(data)
     if sum(len(der.encode_element(*one)) for one in elements) != len(data):
         raise ValueError("a length is not in DER")
@@ -154,7 +155,7 @@ def _has_fields(oid: bytes, items: list[der.Element]) -> bool:
     if _SHAPES[oid][1] != der.SEQUENCE:
         return True
     lists = [der.decode_elements(content) for _, content in items]
-    if oid == der.CRL_POINTS:  # a point's name is a list of full names
+    if oid == der.CRL_POINTS:  # a distribution point name must be a fullName
         return all(name[:1] == b"\xa0" for fields in lists for tag, name in fields[:1] if tag == 0xA0)
     count = 2 if oid == der.POLICY_MAPPINGS else 1
     if any([tag for tag, _ in fields[:count]] != [der.OID] * count for fields in lists):

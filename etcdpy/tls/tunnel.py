@@ -1,7 +1,7 @@
-"""Adds TLS to local connections, so that our verifier decides about a server in place of grpcio.
+"""A local TLS tunnel for grpcio, so that server certificates are checked by our verifier, not by grpcio.
 
-grpcio connects without TLS to a unix socket, which only this process can use on Linux, and only this user
-elsewhere. A thread with its own event loop copies the bytes to and from the server.
+grpcio connects in plaintext to a Unix socket. Only this process can use the socket on Linux, and only this
+user on other systems. A thread with its own event loop relays the bytes to and from the server over TLS.
 """
 
 from __future__ import annotations
@@ -30,22 +30,22 @@ if TYPE_CHECKING:
     Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 CHUNK_BYTES = 256 * 1024
-# `close` may run on an event loop. It does not wait for a connection that is being opened.
+# How long `close` waits for the tunnel thread. Short, because the caller may be an event loop.
 CLOSE_WAIT_S = 0.1
-# The start of HTTP/2 with empty settings. In TLS 1.3, only the response shows that the server accepts us.
+# The HTTP/2 preface with empty SETTINGS. In TLS 1.3, only a response shows that our certificate was accepted.
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"
 _CREDENTIALS = struct.Struct("iII")
 
 
 class Tunnel:
-    """A tunnel to one server, at a host and port or at the path of a unix socket.
+    """A TLS tunnel to one server, given as a host and port or as the path of a Unix socket.
 
-    The constructor connects once, and raises `OSError` with the reason if that fails. With `is_lazy`, it
-    only reads the files.
+    The constructor makes a test connection and raises `OSError` with the reason if it fails. With `is_lazy`,
+    the constructor only reads the certificate files.
 
     Attributes:
-        target: the local end, in the syntax of the gRPC library.
-        failure: why the last connection has failed; empty if it has not.
+        target: the local end of the tunnel, as a gRPC target string.
+        failure: why the last connection failed, or an empty string if it succeeded.
     """
 
     def __init__(
@@ -111,7 +111,7 @@ class Tunnel:
                 "the certificates are valid, but grpcio cannot use their form on this system; "
                 "use RSA, P-256 or P-384 keys, and a CA file with the root CA"
             )
-        if sys.platform == "linux":  # a name without a file, which a killed process would leave behind
+        if sys.platform == "linux":  # an abstract socket leaves no file behind if the process is killed
             name = f"etcdpy-{secrets.token_hex(16)}"
             self.target, path = f"unix-abstract:{name}", f"\0{name}"
         else:
@@ -127,7 +127,7 @@ class Tunnel:
                 return await asyncio.open_unix_connection(address, ssl=context, server_hostname=self._name)
             try:
                 return await asyncio.open_connection(*address, ssl=context, server_hostname=self._name)
-            except UnicodeError as error:  # an empty or too long label
+            except UnicodeError as error:  # a DNS label is empty or too long
                 raise OSError(f"invalid host name: {error}") from error
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -149,7 +149,7 @@ class Tunnel:
                 self._writers.discard(one)
 
     async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Copy until one side ends, then close `writer`, which ends the other direction."""
+        """Copy until EOF or an error, then close `writer`, which also ends the opposite direction."""
         try:
             while data := await reader.read(CHUNK_BYTES):
                 writer.write(data)
@@ -163,11 +163,11 @@ class Tunnel:
                 writer.write_eof()  # a forked child may keep the socket open
             writer.close()  # grpcio still gets the last responses
         else:
-            writer.transport.abort()  # closing TLS would wait for a server that may be gone
+            writer.transport.abort()  # a graceful TLS shutdown would wait for a server that may be down
 
 
 def _is_own(writer: asyncio.StreamWriter) -> bool:
-    """Return whether this process has connected. A socket without a file has no permissions."""
+    """Return whether the connection comes from this process. Abstract sockets have no file permissions."""
     if sys.platform == "linux":
         accepted = writer.get_extra_info("socket")
         peer = accepted.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)

@@ -1,4 +1,4 @@
-"""Decides whether the certificates of the other side are accepted: chain, revocation and names."""
+"""Verifies the certificates of the remote end: chain, revocation and names."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
     from etcdpy.tls.identity import RevocationLists
     from etcdpy.tls.settings import Setup
 
-# Verified chains that are remembered, so that a client's next handshake needs no signature check.
+# Maximum number of cached verified chains. The cache saves signature checks when a client reconnects.
 CHAINS_MAX = 1024
-# Limits for the time that a stranger's chain takes to parse. Honest ones have up to four certificates.
+# These limits bound the CPU time for parsing an untrusted chain. Real chains have up to four certificates.
 CHAIN_LENGTH_MAX, CHAIN_BYTES_MAX = 16, 32 * 1024
 
 Chain = tuple[bytes, ...]
@@ -35,7 +35,7 @@ Chain = tuple[bytes, ...]
 
 @dataclass(frozen=True, slots=True)
 class Verified:
-    """An accepted chain. `flaws` say why etcd refuses it, if it does."""
+    """An accepted certificate chain. `flaws` lists the reasons, if any, why etcd would reject it."""
 
     sent: tuple[der.Certificate, ...]
     path: CertificatePath
@@ -43,15 +43,15 @@ class Verified:
 
 
 def now() -> datetime.datetime:
-    """Return the time at which certificates have to be valid."""
+    """Return the current time, for checking certificate validity periods."""
     return datetime.datetime.now(datetime.UTC)
 
 
 class Verifier:
-    """Verifies chains against one version of the CA file. All methods raise `BadCertificate`.
+    """Verifies certificate chains against one version of the CA file. Rejections raise `BadCertificate`.
 
     Args:
-        warn: called for a certificate that etcd refuses and that is accepted.
+        warn: called for each flaw that we tolerate but etcd would reject.
     """
 
     def __init__(
@@ -69,7 +69,7 @@ class Verifier:
         self._verified: dict[Chain, Verified] = {}
 
     def verify(self, chain: Chain) -> Verified:
-        """Verify a chain. One that was accepted before is only checked for its times."""
+        """Verify a certificate chain. For a cached chain, only the validity periods are rechecked."""
         time = now()
         known = self._verified.get(chain)
         if known is not None and all(one.not_before <= time <= one.not_after for one in known.path):
@@ -79,7 +79,7 @@ class Verifier:
         sent = tuple(map(decode, chain))
         verified = Verified(sent, *chains.find_tolerable_path(sent, self._trusted, self.usage, time))
         self._refuse_if_strict(verified.flaws)
-        # The sender has not proven its key yet. It must not fill the memory with chains that it has padded.
+        # The sender is not authenticated yet. Do not cache padded chains, which could exhaust memory.
         is_padded = len(sent) > len(verified.path) + 1 or any(
             one not in verified.path and one not in self._trusted for one in sent
         )
@@ -109,7 +109,7 @@ class Verifier:
             self._warn(flaw)
 
     def _check_allowed(self, leaf: der.Certificate) -> Iterator[str]:
-        """Check the lists of allowed names, and yield the flaws."""
+        """Check the leaf against the allowed common names and host names, and yield tolerated flaws."""
         setup = self._setup
         if setup.allowed_common_names and (name := common_name(leaf.data)) not in setup.allowed_common_names:
             raise BadCertificate(
@@ -130,7 +130,7 @@ class Verifier:
         yield f"certificate {leaf} has the allowed host name {host} only with a dot at its end"
 
     def _check_host(self, verified: Verified, host: str) -> Iterator[str]:
-        """Check that a server has the name that was dialed, and yield the flaws."""
+        """Check that a server's certificate is valid for the dialed host, and yield tolerated flaws."""
         leaf = verified.sent[0]
         if self._setup.is_server or has_name(leaf.data, host):
             return

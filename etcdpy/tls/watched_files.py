@@ -1,8 +1,8 @@
-"""Follows certificate, key and revocation files in a thread, because their mount may hang.
+"""Watches certificate, key and CRL files from a background thread, because their file system may hang.
 
-A handshake should see a file that has just been replaced, so it asks the thread to look, and waits for that
-while the file system responds quickly. Otherwise it gets the last contents. The thread also looks once in a
-second, which keeps them fresh on a slow mount.
+A handshake should see a file that has just been replaced, so it triggers a check in the thread and waits
+briefly for the result. If the file system is slow, the handshake uses the cached contents. The thread also
+polls once per second, which keeps the cache fresh on a slow file system.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 
     from etcdpy.tls.settings import Stamps
 
-# Handshakes stop waiting when they have waited so long within one second. It also limits a single wait.
+# Limit on the time that handshakes wait for file checks, both per wait and in total per second.
 WAIT_S_MAX = 0.04
 POLL_S = 1.0
-# Files that do not respond for so long count as unreadable.
+# Files count as unreadable when a check takes longer than this.
 HUNG_S = 5.0
 
 
@@ -34,11 +34,11 @@ class _Version(NamedTuple):
 
 
 class WatchedFiles:
-    """The current contents of some files. Its thread ends when this object is no longer referenced.
+    """The current contents of a set of files. The watcher thread exits when this object is freed.
 
     Args:
-        bytes_max: how much of a file is read.
-        may_block: read in the caller's thread, which serves nothing else.
+        bytes_max: the maximum number of bytes read from each file.
+        may_block: read in the calling thread, which has no other work and can afford to block.
     """
 
     def __init__(self, paths: Sequence[Path], bytes_max: int = -1, *, may_block: bool = False) -> None:
@@ -55,13 +55,13 @@ class WatchedFiles:
             self._start_thread().wait(HUNG_S)
 
     def read(self) -> tuple[FileContent, ...]:
-        """Return the contents in the order of the paths; the same object as long as nothing has changed."""
+        """Return the file contents in path order. The same tuple is returned until a file changes."""
         if self._is_direct:
             self._version = self._look()
             return self._version.contents
         now, since = time.monotonic(), self._looking_since
         if since is not None and now - since > WAIT_S_MAX:
-            # The call may never return, although the path leads to a working file by now.
+            # The blocked system call may never return, even if the path is readable again by now.
             if now - since > HUNG_S * 2 ** (self._threads - 1):
                 self._start_thread()
             return self._hung if now - since > HUNG_S else self._version.contents
@@ -75,7 +75,7 @@ class WatchedFiles:
         return self._version.contents
 
     def _start_thread(self) -> threading.Event:
-        """Start a thread, which replaces any earlier one. Return the event for the end of its first look."""
+        """Start a watcher thread, replacing any earlier one. Return an event set after its first check."""
         self._threads += 1
         self._wanted = threading.Event()
         looked = self._next_look = threading.Event()
@@ -84,7 +84,7 @@ class WatchedFiles:
         return looked
 
     def _refresh(self, wanted: threading.Event) -> bool:
-        """Look at the files for the thread that waits for `wanted`. Return False if it has been replaced."""
+        """Check the files once in the watcher thread. Return False if a newer thread has replaced it."""
         wanted.clear()
         looked, self._next_look = self._next_look, threading.Event()
         self._looking_since = self._looking_since or time.monotonic()
