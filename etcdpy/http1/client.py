@@ -1,4 +1,4 @@
-"""An HTTP/1.1 client for calls to other members, with a connection pool, timeouts and streamed responses."""
+"""An HTTP/1.1 client for requests to peers, with a connection pool, timeouts and streamed responses."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from etcdpy.tls.alerts import explain
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping
 
-    # Receives the header fields of a response and returns a callback for its bytes.
+    # A callback that receives the response headers and returns a callback for the body bytes.
     OnHeaders = Callable[[Mapping[str, str]], Callable[[bytes], None] | None]
 
 CONNECT_SECONDS = 2.0
 RESPONSE_BYTES_MAX = 16 * 1024 * 1024
 HEAD_BYTES_MAX = 64 * 1024
-# Idle connections kept for each server: as many as a member uses at once for renewals at an etcd leader.
+# Maximum idle connections per server: enough for a member's concurrent lease renewals at an etcd leader.
 IDLE_CONNECTIONS_MAX = 1024
-# If there are more than a few, those that were not needed for some time are closed.
+# Idle connections beyond this number are closed after `IDLE_SECONDS` without use.
 IDLE_CONNECTIONS_MIN = 8
 IDLE_SECONDS = 10.0
-# A caller says with these methods that its request changes nothing (RFC 9110, section 9.2.1).
+# HTTP methods without side effects, which are safe to retry (RFC 9110, section 9.2.1).
 SAFE_METHODS = frozenset({"GET"})
 
 
@@ -45,7 +45,7 @@ class ClientResponse(NamedTuple):
 
     @property
     def text(self) -> str:
-        """Body of an error response, for logs."""
+        """The body as text, for logging error responses."""
         return self.body.decode("utf-8", "replace").strip()
 
 
@@ -76,13 +76,14 @@ class HttpClient:
         seconds: float,
         bytes_max: int | None = None,
     ) -> ClientResponse:
-        """Send a request and return the complete response, of at most `bytes_max` or `RESPONSE_BYTES_MAX`.
+        """Send a request and return the complete response.
 
-        If a pooled connection closes without a response, the server may or may not have handled the request.
-        Only a GET is then sent again, because it changes nothing. A POST may carry a client's write.
+        `bytes_max` limits the response size and defaults to `RESPONSE_BYTES_MAX`. If a pooled connection
+        closes without a response, the server may or may not have handled the request. Only a GET is retried
+        in that case, because a POST may carry a client's write.
 
         Raises:
-            OSError: there was no response, or none within `seconds` (TimeoutError).
+            OSError: the request failed, or no response arrived within `seconds` (TimeoutError).
         """
         data = _head(method, url, path, headers or {}, len(body)) + body
         try:
@@ -153,13 +154,12 @@ class HttpClient:
         *,
         silence_seconds: float,
     ) -> ClientResponse:
-        """GET an endless response and pass its bytes to a callback as they arrive.
+        """Send a GET request and pass the streamed response body to a callback as it arrives.
 
         Args:
-            on_headers: called with the header fields of a response with status 200. Returns the callback for
-                the bytes, or None to end the stream. Exceptions of both callbacks end the stream and are
-                raised here.
-            silence_seconds: the stream fails when the server sends nothing for this time.
+            on_headers: called with the headers of a 200 response. Returns the callback for the body bytes, or
+                None to end the stream. An exception in either callback ends the stream and is raised here.
+            silence_seconds: the stream fails if the server sends nothing for this long.
 
         Raises:
             OSError: the stream was interrupted.
@@ -200,7 +200,7 @@ class HttpClient:
         host, _, port = address.rpartition(":")
         host = host.strip("[]")
         if scheme in ("https", "unixs"):
-            self._tls = self._tls or await asyncio.to_thread(_default_context)  # reads files
+            self._tls = self._tls or await asyncio.to_thread(_default_context)  # blocks on file I/O
             options = {"ssl": self._tls, "server_hostname": host or "localhost"}
         if scheme.startswith("unix"):
             _, protocol = await loop.create_unix_connection(
@@ -222,15 +222,15 @@ class HttpClient:
             except OverflowError:
                 raise OSError(f"address {port}: invalid port") from None
             else:
-                errors.clear()  # their tracebacks refer to this frame
+                errors.clear()  # break a reference cycle through the tracebacks
                 return protocol
-        # A refusal says more than an address of a family that this machine does not have.
+        # Report "connection refused" first: it is more useful than an unsupported address family.
         errors.sort(key=lambda error: not isinstance(error, ConnectionRefusedError))
         del errors[1:]
         raise errors.pop()
 
     def _release(self, url: str, connection: _ClientConnection) -> None:
-        """Keep a connection for the next request, or close it if its response is incomplete."""
+        """Return a connection to the pool, or close it if it is not reusable or the pool is full."""
         idle = self._idle[url]
         if connection.is_reusable and len(idle) < IDLE_CONNECTIONS_MAX:
             idle.append(connection)
@@ -248,7 +248,7 @@ class HttpClient:
 
 
 class _ClientConnection(FlowControl):
-    """A connection, which carries one request at a time."""
+    """A client connection, which carries one request at a time."""
 
     def __init__(self, opened: set[_ClientConnection]) -> None:
         self._opened = opened
@@ -287,15 +287,15 @@ class _ClientConnection(FlowControl):
         self.is_reusable = False
 
     def response(self) -> ClientResponse:
-        """Return the complete response, or raise the error that has ended it."""
+        """Return the complete response, or raise the error that interrupted it."""
         if self._error is not None:
             try:
                 raise self._error
             finally:
-                self._error = None  # its traceback refers to this connection
+                self._error = None  # break a reference cycle through the traceback
         return ClientResponse(self.status, self._headers, b"".join(self._pieces))
 
-    # Called by the parser.
+    # Parser callbacks.
 
     def on_header(self, name: bytes, value: bytes) -> None:
         self._headers.setdefault(name.decode("latin-1").lower(), value.decode("latin-1").strip())
@@ -313,13 +313,13 @@ class _ClientConnection(FlowControl):
 
     def on_message_complete(self) -> None:
         if self.status >= 200:
-            self._deliver()  # first, because an error of the callback must become the result
+            self._deliver()  # deliver before completing, so that a callback error becomes the result
             self.is_reusable = self._parser.should_keep_alive()
             self._complete()
         else:
             self._headers, self.status = {}, 0  # "100 Continue"
 
-    # Called by the event loop.
+    # Event loop callbacks.
 
     def data_received(self, data: bytes) -> None:
         self.received_at = self._loop.time()
@@ -371,14 +371,14 @@ class _ClientConnection(FlowControl):
         self.is_reusable = False
         if hasattr(self, "completed"):
             self._complete_at_close(error)
-            del self._parser  # it refers to this connection
+            del self._parser  # break the reference cycle with the parser
 
     def _complete_at_close(self, error: Exception | None) -> None:
         has_length = "content-length" in self._headers or "transfer-encoding" in self._headers
         if self.status and not has_length and error is None:
-            self._complete()  # a response without a length ends with the connection
+            self._complete()  # a response without a length ends when the connection closes
         elif isinstance(error, ssl.SSLError):
-            # In TLS 1.3, a server refuses our certificate only after our side of the handshake has ended.
+            # In TLS 1.3, a server rejects our certificate only after our side of the handshake is complete.
             self._complete(ssl.SSLError(1, f"tls: {explain(error)}"))
         else:
             self._complete(error or ConnectionResetError("the server closed the connection"))
@@ -402,8 +402,8 @@ def _dial_address(url: str) -> str:
 
 
 def _error_text(error: OSError) -> str:
-    """Return the reason for a failed connection. For errors of the operating system it is Go's text."""
-    if error.errno is None or error.errno < 0:  # the name is unknown
+    """Return why a connection failed. Operating system errors use Go's wording."""
+    if error.errno is None or error.errno < 0:  # name resolution failed
         return error.strerror or str(error)
     return f"connect: {os.strerror(error.errno).lower()}"
 
@@ -420,7 +420,7 @@ def _head(method: str, url: str, path: str, headers: Mapping[str, str], size: in
 
 
 def _default_context() -> ssl.SSLContext:
-    """Return a context with the system's CAs. It has no log for warnings, so it tolerates no flaws."""
+    """Return a TLS context that trusts the system's CAs. It is strict because it cannot log warnings."""
     from etcdpy.tls.contexts import ReloadingContext  # `cryptography` is slow to import
     from etcdpy.tls.settings import Setup
 

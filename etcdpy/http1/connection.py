@@ -1,4 +1,4 @@
-"""One HTTP/1.1 connection of a server: parses requests, runs them in order, and enforces timeouts."""
+"""A server-side HTTP/1.1 connection: parses requests, handles them in order, and enforces timeouts."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 
 
 class ServerConnection(FlowControl):
-    """The protocol of one connection.
+    """The asyncio protocol for one server-side HTTP/1.1 connection.
 
     Args:
         on_closed: called when the connection is closed.
@@ -37,7 +37,7 @@ class ServerConnection(FlowControl):
         self._loop = server.loop
         self._on_closed = on_closed
         self.transport: asyncio.Transport
-        self._parser: HttpRequestParser | None = None  # only while connected: it is a reference cycle
+        self._parser: HttpRequestParser | None = None  # set only while connected (reference cycle)
         # State of the parser.
         self._heads = HeadRewriter()
         self._body_bytes_left = 0  # not positive for a chunked body
@@ -48,7 +48,7 @@ class ServerConnection(FlowControl):
         self._is_resuming = False
         self._receiving: Http1Request | None = None
         self._discarded_bytes = 0
-        # Received data and requests that are not finished. `_error_response` is sent after the requests.
+        # Unparsed data and pending requests. `_error_response` is sent after the pending requests.
         self._unparsed = b""
         self._requests: deque[Http1Request] = deque()
         self._error_response = b""
@@ -60,7 +60,7 @@ class ServerConnection(FlowControl):
         self.checks_stalls = True
         self._is_half_closed = False
         self._is_reading = True
-        # Event loop times: of the end of the last request, of the start of an incomplete head, of the close.
+        # Event loop timestamps: when the last request ended, an incomplete head began, and closing began.
         self._idle_since = self._received_at = self._loop.time()
         self._head_since: float | None = None
         self._closed_at: float | None = None
@@ -125,7 +125,7 @@ class ServerConnection(FlowControl):
                 self.transport.pause_reading()
 
     def _feed_parser(self, piece: bytes) -> int:
-        """Parse a piece, each head and body separately. Return how many of its bytes belong to requests."""
+        """Feed heads and bodies to the parser separately. Return the number of bytes consumed."""
         position = 0
         while position < len(piece) and self._raw_body is None:
             if self._error_response:
@@ -157,14 +157,14 @@ class ServerConnection(FlowControl):
                 self._reject(431)
 
     def _continue_after_upgrade(self) -> None:
-        """Continue after a head with `Upgrade`, where the parser stops.
+        """Resume parsing after a request head with an `Upgrade` header, at which the parser stops.
 
-        Requests for protocols other than WebSocket (such as h2c, which curl sends) are handled as ordinary
-        requests. A new parser reads their body.
+        Upgrade requests for protocols other than WebSocket (such as h2c, which curl sends) are handled as
+        ordinary requests. A new parser reads their body.
         """
         request = self._receiving
         if request is None:
-            return  # it was rejected
+            return  # the request was rejected
         if request.is_upgrade:
             self._receiving = None
             self._raw_body = request.body
@@ -186,7 +186,7 @@ class ServerConnection(FlowControl):
         elif self._unparsed:
             self._parse()
 
-    # Called by the parser.
+    # Parser callbacks.
 
     def on_message_begin(self) -> None:
         """Start a request."""
@@ -201,7 +201,7 @@ class ServerConnection(FlowControl):
         self._fields.append((name, value))
 
     def on_headers_complete(self) -> None:
-        """Check the head and queue the request."""
+        """Validate the request line and headers, and queue the request."""
         self._is_in_head = False
         if self._is_resuming or self._error_response:
             return
@@ -230,7 +230,8 @@ class ServerConnection(FlowControl):
         else:
             target = self._target.decode("latin-1")
             method = parser.get_method().decode()
-            # A proxy may have seen another end of this request. HTTP/1.0 has no chunks (RFC 9112, 6.1).
+            # Close after a request whose boundary a proxy may have parsed differently. HTTP/1.0 has no
+            # chunked encoding (RFC 9112, section 6.1).
             is_ambiguous = self._heads.has_mixed_line_ends or (
                 version == "1.0" and "transfer-encoding" in headers
             )
@@ -257,9 +258,10 @@ class ServerConnection(FlowControl):
             self._close()
 
     def on_message_complete(self) -> None:
-        """End the request.
+        """Mark the request body as complete.
 
-        Ignored after a head with `Upgrade`, where the parser reports the end too early.
+        The call is ignored after a head with an `Upgrade` header, where the parser reports completion too
+        early.
         """
         request = self._receiving
         if request is None:
@@ -308,7 +310,7 @@ class ServerConnection(FlowControl):
             self._close()
 
     def _reject(self, status: int, complaint: str = "") -> None:
-        """Respond with an error after all earlier requests, and close. The texts are those of Go's server."""
+        """Queue an error response after all earlier responses, then close. The texts match Go's server."""
         if self._error_response:
             return
         text = f"{status} {PHRASES[status]}" + (f": {complaint}" if complaint else "")
@@ -361,7 +363,7 @@ class ServerConnection(FlowControl):
 
     @property
     def _can_half_close(self) -> bool:
-        """Whether one side can send after the other has closed. TLS does not allow it."""
+        """Whether the transport supports half-close. TLS transports do not."""
         return self.transport.get_extra_info("sslcontext") is None
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -374,14 +376,14 @@ class ServerConnection(FlowControl):
         if self._task is not None:
             self._task.cancel()
         self._requests.clear()
-        self._parser = self._receiving = self._raw_body = None  # each refers to this connection
+        self._parser = self._receiving = self._raw_body = None  # break reference cycles
         self._server.remove(self)
         self._on_closed(self)
 
     def _close(self) -> None:
-        """Close after all written bytes have been sent.
+        """Close the connection after all written bytes have been sent.
 
-        A client that is still sending gets time to read them.
+        If the client is still sending, the close is delayed so that it can read the response.
         """
         if self._closed_at is not None:
             return
@@ -410,12 +412,12 @@ class ServerConnection(FlowControl):
 
     @property
     def idle_since(self) -> float | None:
-        """Time since which there has been no request, None during a request."""
+        """The time at which the connection became idle, or None while a request is in progress."""
         return self._idle_since if self.current is None else None
 
     @property
     def silent_since(self) -> float | None:
-        """Time of the last received data, None while the client waits for a response."""
+        """The time at which data was last received, or None while the client waits for a response."""
         is_waiting = self.current is None or not self.current.body.is_complete
         return self._received_at if is_waiting else None
 
@@ -425,7 +427,7 @@ class ServerConnection(FlowControl):
         return self.transport.get_write_buffer_size()
 
     def is_stuck(self, now: float, seconds: float) -> bool:
-        """Whether there are unsent bytes, and none could be sent for `seconds`."""
+        """Return whether unsent bytes are buffered and none could be sent for `seconds`."""
         unsent = self.unsent_bytes
         sent = self._written_bytes - unsent
         if not unsent or sent != self._sent_bytes:

@@ -6,7 +6,7 @@ import asyncio
 
 
 class FlowControl(asyncio.Protocol):
-    """The write half of a connection's protocol."""
+    """A protocol base class that provides write backpressure through `drain`."""
 
     _drained: asyncio.Future[None] | None = None
 
@@ -15,7 +15,7 @@ class FlowControl(asyncio.Protocol):
         self._drained = asyncio.get_running_loop().create_future()
 
     def resume_writing(self) -> None:
-        """Called by the transport when its buffer has been sent."""
+        """Called by the transport when its write buffer has drained."""
         if self._drained is not None and not self._drained.done():
             self._drained.set_result(None)
         self._drained = None

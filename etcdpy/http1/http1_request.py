@@ -20,7 +20,7 @@ _WITHOUT_BODY: Final = frozenset((101, 204, 304))
 
 
 class Http1Request(Request):
-    """A request of an HTTP/1.1 connection."""
+    """A request received on an HTTP/1.1 connection."""
 
     __slots__ = ("_connection", "has_response", "is_http10", "is_upgrade", "keep_alive", "must_continue")
 
@@ -41,14 +41,14 @@ class Http1Request(Request):
         self.keep_alive = keep_alive
         """Whether the connection stays open after the response."""
         self.is_upgrade = False
-        """Whether the client asks for a WebSocket."""
+        """Whether the client requested a WebSocket upgrade."""
         self.has_response = False
-        """Whether the response is complete. The body may still be arriving then."""
+        """Whether the response is complete. The request body may still be arriving."""
         self.must_continue = headers.get("expect", "").lower() == "100-continue"
         """Whether the client waits for "100 Continue" before it sends the body."""
 
     def upgrade(self, headers: Mapping[str, str]) -> None:
-        """Switch to another protocol. Its bytes are then read from `body` and sent by `write_raw`."""
+        """Send a 101 response to switch protocols. Afterwards, read from `body` and send with `write_raw`."""
         self.status = 101
         self._connection.write(self._head(101, headers))
 
@@ -57,9 +57,9 @@ class Http1Request(Request):
         self._connection.write(data)
 
     def take_transport(self) -> asyncio.Transport:
-        """Return the transport to a handler that writes the chunks of a long stream itself.
+        """Hand the transport over to a handler that writes the chunks of a long stream itself.
 
-        The handler then has to detect a client that does not read.
+        The handler becomes responsible for detecting a client that stops reading.
         """
         self._connection.checks_stalls = False
         return self._connection.transport
@@ -137,5 +137,5 @@ class Http1Request(Request):
 
 @lru_cache(maxsize=1)
 def _date(second: int) -> str:
-    """Return a Unix time for the `Date` field. The cache formats it once a second."""
+    """Format a Unix time for the `Date` header. The cache limits formatting to once per second."""
     return time.strftime("%a, %d %b %Y %H:%M:%S GMT", time.gmtime(second))

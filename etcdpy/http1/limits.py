@@ -1,4 +1,4 @@
-"""Limits of the HTTP/1.1 server, each with its reason."""
+"""Size limits and timeouts of the HTTP/1.1 server."""
 
 from dataclasses import dataclass
 
@@ -11,28 +11,32 @@ class HttpLimits:
     """
 
     head_bytes_max: int = 64 * 1024
-    """Size of request line and header fields; a larger head gets status 431. Tokens take a few KiB."""
+    """Maximum size of the request line and headers; more gets status 431. Auth tokens take a few KiB."""
     head_seconds: float = 60.0
-    """Time from the first byte of a request to the end of its head (slowloris attack)."""
+    """Timeout from a request's first byte to the end of its headers, against slowloris attacks."""
     body_seconds: float = 60.0
-    """Time for a whole body that a handler waits for. Does not apply to streams."""
+    """Timeout for receiving a complete request body. Does not apply to streamed bodies."""
     idle_seconds: float = 300.0
-    """Time between requests. Metrics scrapers send a request every minute and keep their connection."""
+    """Idle timeout between requests. Metrics scrapers reuse their connection once a minute."""
     parsed_bytes: int = 16 * 1024
-    """Bytes parsed in one step. The requests in them are served, each in its own iteration of the event loop,
-    before more is parsed. So a flood of pipelined requests cannot starve other connections."""
+    """Maximum number of bytes parsed in one step.
+
+    The parsed requests are served, one per event loop iteration, before more is parsed. A flood of pipelined
+    requests therefore cannot starve other connections.
+    """
     buffered_bytes: int = 64 * 1024
-    """Bytes that are not parsed yet, or not read by the handler. With more, the socket is not read."""
+    """Reading from the socket pauses when this many bytes are waiting for the parser or the handler."""
     discarded_bytes_max: int = 256 * 1024
-    """Bytes of a body that are received and dropped after the response. With more, the connection closes."""
+    """Maximum request body bytes discarded after the response. Beyond this, the connection is closed."""
     stall_seconds: float = 60.0
-    """How long a client may read nothing of a response before its connection is closed."""
+    """A connection is closed if its client reads none of the pending response for this long."""
     unsent_bytes_max: int = 256 * 1024 * 1024
-    """Unsent bytes of all connections together. With more, connections whose client reads nothing are closed,
-    largest first."""
+    """Limit on unsent bytes across all connections. Above it, stalled ones are closed, largest first."""
     closing_seconds: float = 2.0
     """Delay before a connection is reset after its last response, if the client is still sending. A reset
     could otherwise discard the response before the client has read it."""
     connections_max: int | None = None
-    """Number of connections. A further one replaces the connection that has been silent the longest. None if
-    the caller limits them."""
+    """Maximum number of connections, or None if the caller enforces a limit.
+
+    At the limit, a new connection evicts the one that has been silent the longest.
+    """

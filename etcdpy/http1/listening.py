@@ -1,4 +1,4 @@
-"""Bind, start and close listening sockets. Works around errors in uvloop and asyncio."""
+"""Binds, starts and closes listening sockets, working around bugs in uvloop and asyncio."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
 
 WILDCARDS: Final = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}
-# A connection whose peer does not answer is closed after two and a half minutes, as in Go. The idle time is
-# TCP_KEEPALIVE on macOS.
+# TCP keepalive settings: as in Go, an unresponsive connection is closed after 150 seconds. macOS calls the
+# idle time TCP_KEEPALIVE.
 KEEPALIVE: Final = {"TCP_KEEPIDLE": 15, "TCP_KEEPALIVE": 15, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
 
 
@@ -32,7 +32,8 @@ async def bind_url(
         *config.listen_metrics_urls,
         *config.listen_peer_urls,
     )
-    # With `0.0.0.0:2379` beside `[::]:2379` or `[::1]:2379`, each URL serves its own family.
+    # If `0.0.0.0:2379` is listed with `[::]:2379` or `[::1]:2379`, each URL binds only its own address
+    # family.
     is_shared = url.port != 0 and any(one.port == url.port and one.host != url.host for one in listened)
     reuse_port = config.socket_reuse_port or None
     return await bind(factory, url.host, url.port, is_dual=not is_shared, reuse_port=reuse_port, **options)
@@ -44,9 +45,9 @@ async def bind(
     """Bind a TCP address, without accepting connections yet. Raises OSError.
 
     Args:
-        is_dual: `0.0.0.0` and `::` each mean all addresses of IPv4 and IPv6, as in Go. Each family gets a
-            socket, so that addresses of IPv4 do not appear as `::ffff:a.b.c.d` in checks and logs.
-        options: for `create_server`.
+        is_dual: `0.0.0.0` and `::` each mean all IPv4 and IPv6 addresses, as in Go. Each family gets its own
+            socket, so that IPv4 addresses do not appear as `::ffff:a.b.c.d` in checks and logs.
+        options: passed to `create_server`.
     """
     if is_dual and is_wildcard(host):
         hosts = [one for one, family in WILDCARDS.items() if is_local(family, (one, 0))]
@@ -68,7 +69,7 @@ def is_wildcard(host: str) -> bool:
 
 
 def _free_port() -> int:
-    """Return a port that is free in both families."""
+    """Return a port that is free for both IPv4 and IPv6."""
     with socket.socket(socket.AF_INET6) as probe:
         probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         probe.bind(("::", 0))
@@ -76,7 +77,7 @@ def _free_port() -> int:
 
 
 def enable_keepalive(connection: Any) -> None:
-    """Let the kernel probe an idle socket, so that it is closed if the peer has disappeared."""
+    """Enable TCP keepalive, so that the kernel closes the socket if the remote end disappears."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in KEEPALIVE.items():
         if hasattr(socket, name):
@@ -84,13 +85,13 @@ def enable_keepalive(connection: Any) -> None:
 
 
 async def existing_addresses(host: str) -> list[str]:
-    """Return the addresses of `host` that this machine has, or `host` itself if it has none of them.
+    """Return the addresses of `host` that are local to this machine, or `[host]` if none is.
 
-    In many containers `localhost` also means ::1, which does not exist there. Listening at all addresses of
-    the name would fail.
+    In many containers `localhost` also resolves to ::1, which is not configured there, so binding all
+    resolved addresses would fail.
 
     Raises:
-        OSError: the name has no address.
+        OSError: the name does not resolve.
     """
     try:
         found = await asyncio.get_running_loop().getaddrinfo(
@@ -104,7 +105,7 @@ async def existing_addresses(host: str) -> list[str]:
 
 
 def is_local(family: int, address: tuple[str, int] | tuple[str, int, int, int] | tuple[int, bytes]) -> bool:
-    """Return whether this machine has an address, whose port is 0."""
+    """Return whether `address` is local to this machine. Its port must be 0."""
     try:
         with socket.socket(family, socket.SOCK_STREAM) as probe:
             probe.bind(address)
@@ -114,10 +115,10 @@ def is_local(family: int, address: tuple[str, int] | tuple[str, int, int, int] |
 
 
 async def start_listeners(listeners: Sequence[asyncio.Server]) -> None:
-    """Start to accept connections.
+    """Start accepting connections.
 
     Raises:
-        OSError: another socket listens at the same address. Binding to it did not fail (SO_REUSEPORT).
+        OSError: another socket is listening on the same address, although `bind` succeeded (SO_REUSEPORT).
     """
     for listener in listeners:
         for bound in listener.sockets:

@@ -1,4 +1,4 @@
-"""HTTP requests, bodies and responses as handlers use them, for HTTP/1.1 and HTTP/2."""
+"""The request, body and response objects that handlers use, shared by HTTP/1.1 and HTTP/2."""
 
 from __future__ import annotations
 
@@ -58,10 +58,10 @@ class Response:
 
 
 class Body:
-    """The body of a request, which can be read while it is received.
+    """A request body, which can be read while it is still arriving.
 
     Args:
-        length: value of Content-Length, None if the length is unknown.
+        length: the value of Content-Length, or None if the length is unknown.
         on_wait: called when the handler waits for more bytes.
     """
 
@@ -87,7 +87,7 @@ class Body:
         self._error: Exception | None = None
         self._waiter: asyncio.Future[None] | None = None
 
-    # Used by the connection.
+    # Methods called by the connection.
 
     def feed(self, data: bytes) -> None:
         """Add received bytes."""
@@ -101,7 +101,7 @@ class Body:
         self._wake()
 
     def fail(self, error: Exception) -> None:
-        """Make reads of the handler raise `error`, unless the body is complete."""
+        """Make the handler's reads raise `error`, unless the body is already complete."""
         if not self.is_complete and self._error is None:
             self._error = error
             self._wake()
@@ -110,7 +110,7 @@ class Body:
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
-    # Used by the handler.
+    # Methods called by the handler.
 
     async def read_some(self) -> bytes:
         """Return the bytes received since the last call, waiting for at least one. Return b"" at the end.
@@ -121,7 +121,7 @@ class Body:
         """
         while not self._pieces:
             if self._error is not None:
-                raise copy(self._error)  # the traceback refers to this body, so it must not be stored
+                raise copy(self._error)  # raise a copy: a stored traceback would form a reference cycle
             if self.is_complete:
                 return b""
             self._waiter = asyncio.get_running_loop().create_future()
@@ -160,18 +160,18 @@ class Body:
 
     @property
     def has_failed(self) -> bool:
-        """Whether the rest of the body will not be read."""
+        """Whether reading the body has failed, so that the rest of it will not be read."""
         return self._error is not None
 
 
 class Request(ABC):
-    """A request, and the methods to respond to it. Each HTTP version has a subclass.
+    """An HTTP request, with methods for sending its response. Each HTTP version has a subclass.
 
     Attributes:
-        headers: the first value of each field, by name in lower case.
-        transport: the connection, for its addresses and certificates.
-        extra_headers: sent with every response to this request.
-        status: status of the response, 0 until it has been started.
+        headers: the first value of each header, keyed by lower-case name.
+        transport: the connection's transport, which provides addresses and certificates.
+        extra_headers: headers added to any response to this request.
+        status: the response status, or 0 until the response has started.
         on_half_close: called when the client has closed its side of the connection, or the whole connection.
     """
 
@@ -213,7 +213,7 @@ class Request(ABC):
 
     @property
     def query(self) -> dict[str, list[str]]:
-        """Fields of the query."""
+        """The parsed query parameters."""
         return parse_qs(self.query_string, keep_blank_values=True) if self.query_string else {}
 
     @property
@@ -252,20 +252,20 @@ class Request(ABC):
         self._send_head(status, {**headers, **self.extra_headers}, None)
 
     async def write(self, *pieces: bytes) -> None:
-        """Send pieces of the body, and wait while the client is slow."""
+        """Send pieces of the body, then wait until the write buffer has drained."""
         self.send(*pieces)
         await self.drain()
 
     async def write_in_parts(self, parts: list[bytes]) -> None:
-        """As `write` for one large piece. Other connections are served between its parts."""
+        """Like `write`, for one large piece split into parts. Yields to the event loop between parts."""
         for part in parts:
-            self.send(part)  # the limits for unread responses only count what the connection has got
+            self.send(part)  # no drain yet: the limits on unread responses count only bytes already written
             await asyncio.sleep(0)
         await self.drain()
 
     @abstractmethod
     def _send_head(self, status: int, headers: Mapping[str, str], body: bytes | None) -> None:
-        """Send the head and the body. `body` is None if it follows in pieces."""
+        """Send the status, headers and body. `body` is None if the body will be streamed."""
 
     @abstractmethod
     def send(self, *pieces: bytes) -> None:
@@ -277,7 +277,7 @@ class Request(ABC):
 
     @abstractmethod
     def abort(self) -> None:
-        """Abort the response in a way that the client recognises as incomplete."""
+        """Abort the response so that the client can detect that it is incomplete."""
 
     @abstractmethod
     async def drain(self) -> None:

@@ -1,7 +1,7 @@
-"""Look-ups with the system's resolver, in which a name without a response delays no other name.
+"""DNS lookups through the system resolver, arranged so that a hanging lookup does not delay other names.
 
-A look-up cannot be cancelled. In the event loop's small pool of threads, repeated attempts at one such name
-would soon occupy all of them. Here each name has at most one thread, and all callers share its result.
+A lookup cannot be cancelled, so retries for one hanging name would soon exhaust the event loop's small thread
+pool. Instead, each name gets at most one thread of its own, and all callers share its result.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-# Different names at one time. A cluster has a few for each member.
+# Maximum number of concurrent lookups. A cluster needs only a few per member.
 LOOKUPS_MAX = 256
 HOSTS_FILE = Path("/etc/hosts")
 
@@ -45,7 +45,7 @@ def _addresses(host: str) -> list[str]:
 
 
 def _names(address: str) -> list[str]:
-    # The system's resolver returns one name. A pod in Kubernetes has one for each of its services.
+    # The system resolver returns only one name, but a Kubernetes pod has one for each of its services.
     first = socket.getnameinfo((address, 0), socket.NI_NAMEREQD)[0]
     others = _names_in_hosts_file(address) or _names_in_dns(address)
     return list(dict.fromkeys(name.removesuffix(".") for name in (first, *others)))
@@ -83,8 +83,8 @@ async def _look_up(resolve: Callable[[str], list[str]], name: str) -> list[str]:
             if len(_running) >= LOOKUPS_MAX:
                 raise OSError(f"lookup {name}: {LOOKUPS_MAX} other names are waiting for the resolver")
             result = Future()
-            result.set_running_or_notify_cancel()  # a caller that gives up must not cancel it for the others
-            # A daemon, so that the process can end while the resolver waits.
+            result.set_running_or_notify_cancel()  # keep one caller from cancelling the shared future
+            # Use a daemon thread, so that a hanging lookup does not keep the process from exiting.
             thread = threading.Thread(
                 target=_run, args=(resolve, name, result), name="etcdpy-lookup", daemon=True
             )

@@ -1,7 +1,7 @@
-"""Rewrites request heads that Go's server accepts and our parser refuses: bare LF, raw UTF-8 in the target.
+"""Normalizes request heads that Go accepts but our parser rejects: bare LF, or raw UTF-8 in the target.
 
-The parser's own lenient mode would also accept a bare LF in a chunked body, which allows request smuggling
-(CVE-2025-22871). So the input is cut where a request may end, and only heads are rewritten.
+The parser's lenient mode would also accept a bare LF in a chunked body, which allows request smuggling
+(CVE-2025-22871). Instead, the input is split wherever a request may end, and only the heads are rewritten.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ _ASCII: Final = bytes(range(0x80))
 
 
 class HeadRewriter:
-    """Reads the heads of one connection.
+    """Normalizes the request heads (request line and headers) of one connection.
 
     Attributes:
-        has_mixed_line_ends: a head had both CRLF and bare LF. A proxy in front may have taken the LF for a
-            part of a value, and so may disagree about where the next request begins.
+        has_mixed_line_ends: a head contained both CRLF and bare LF. A reverse proxy may have treated the LF
+            as part of a value, and may therefore disagree about where the next request begins.
     """
 
     __slots__ = ("_has_bare_lf", "_has_crlf", "_tail", "has_mixed_line_ends")
@@ -33,12 +33,15 @@ class HeadRewriter:
         self._has_crlf = self._has_bare_lf = self.has_mixed_line_ends = False
 
     def take(self, piece: bytes, start: int) -> tuple[bytes, int]:
-        """Return the rewritten bytes from `start` up to the end of the head or the piece, and that end."""
+        """Consume `piece` from `start` to the end of the request head, or of the piece if that comes first.
+
+        Return the normalized bytes and the position after the consumed input.
+        """
         tail = self._tail
         if not tail:
             self._has_crlf = self._has_bare_lf = False
             if piece[start] in b"\r\n" and (empty := _EMPTY_LINES.match(piece, start)):
-                return b"", empty.end()  # allowed before a request
+                return b"", empty.end()  # empty lines are allowed before a request
         joined = tail + piece[start:]
         found = _HEAD_END.search(joined)
         head = joined if found is None else joined[: found.end()]

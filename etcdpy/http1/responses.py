@@ -1,4 +1,4 @@
-"""Standard HTTP responses with the texts of Go's net/http: errors, redirects and refused methods."""
+"""Standard HTTP responses with the same texts as Go's net/http: errors, redirects and 405 responses."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _PATH_CHARACTERS = "/$&+,:;=@~!*'()"
 
 
 def error_response(status: int, text: str, headers: Mapping[str, str] | None = None) -> Response:
-    """Return an error as text, like Go's `http.Error`."""
+    """Return a plain-text error response, like Go's `http.Error`."""
     return Response(status, text + "\n", headers={**_NO_SNIFF, **(headers or {})})
 
 
@@ -35,7 +35,7 @@ def method_not_allowed(allowed: str) -> Response:
 
 
 def clean_path(path: str) -> str:
-    """Remove `//`, `.` and `..` from a path. A slash at the end is kept."""
+    """Remove `//`, `.` and `..` from a path. A trailing slash is kept."""
     clean = "/" + posixpath.normpath("/" + path).lstrip("/")
     return clean + "/" if path.endswith("/") and clean != "/" else clean
 

@@ -1,4 +1,4 @@
-"""An HTTP/1.1 server: creates the connections, runs the handler and enforces limits over all connections."""
+"""An HTTP/1.1 server: creates connections, runs the handler and enforces server-wide limits."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ def _do_nothing(connection: ServerConnection) -> None:
 
 
 class HttpServer:
-    """An HTTP/1.1 server without listeners. An instance is the protocol factory for listeners.
+    """An HTTP/1.1 server that owns no listening sockets. Pass it to listeners as their protocol factory.
 
     Args:
         handler: called for each request.
-        report: called with unexpected exceptions of the handler.
+        report: called with unexpected exceptions raised by the handler.
     """
 
     def __init__(
@@ -35,8 +35,8 @@ class HttpServer:
         self.report = report
         self.limits = limits or HttpLimits()
         self.loop = asyncio.get_running_loop()
-        self.connections: dict[ServerConnection, None] = {}  # ordered, so that a simulation can be replayed
-        self._evicted: set[ServerConnection] = set()  # until the event loop reports them as closed
+        self.connections: dict[ServerConnection, None] = {}  # an ordered set keeps simulations deterministic
+        self._evicted: set[ServerConnection] = set()  # aborted, but not yet reported as closed
         self.tasks: set[asyncio.Task[None]] = set()
         self._is_closing = False
         self._empty = asyncio.Event()
@@ -53,10 +53,10 @@ class HttpServer:
         return task
 
     def add(self, connection: ServerConnection) -> None:
-        """Add a new connection.
+        """Register a new connection.
 
-        If there are too many, close those that have been silent for the longest time. Under a large limit
-        these are several, because finding them takes a pass over all connections.
+        Above the connection limit, close the connections that have been silent the longest. With a large
+        limit, several are closed at once, because finding them requires a scan of all connections.
         """
         self.connections[connection] = None
         connections_max = self.limits.connections_max
@@ -86,7 +86,7 @@ class HttpServer:
         self.close_slow_readers(now)
 
     def close_slow_readers(self, now: float) -> None:
-        """If too many bytes are unsent, close connections whose client does not read, largest first."""
+        """If unsent bytes exceed the limit, close stalled connections, largest buffer first."""
         unsent = [(one.unsent_bytes, one) for one in self.connections if one.checks_stalls]
         total = sum(size for size, _ in unsent)
         if total <= self.limits.unsent_bytes_max:

@@ -41,7 +41,7 @@ class WebSocket:
         self._closed = asyncio.Event()
 
     def accept(self, protocols: tuple[str, ...]) -> bool:
-        """Complete the handshake, with the client's first sub-protocol that is in `protocols`.
+        """Complete the handshake, choosing the first of the client's subprotocols that is in `protocols`.
 
         Return False without sending anything if the request is not a valid handshake.
         """
@@ -49,7 +49,8 @@ class WebSocket:
         key = headers.get("sec-websocket-key", "")
         if not key or headers.get("sec-websocket-version") != "13" or self._request.method != "GET":
             return False
-        digest = b64encode(sha1(key.encode("latin-1") + _KEY_SUFFIX).digest()).decode()  # required by the RFC
+        # RFC 6455 requires SHA-1
+        digest = b64encode(sha1(key.encode("latin-1") + _KEY_SUFFIX).digest()).decode()
         fields = {"Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Accept": digest}
         offered = [name.strip() for name in headers.get("sec-websocket-protocol", "").split(",")]
         chosen = next((name for name in offered if name in protocols), None)
@@ -99,7 +100,7 @@ class WebSocket:
         return None
 
     async def send(self, *parts: str) -> None:
-        """Send a text message with a frame for each part, and wait while the client is slow.
+        """Send a text message as one frame per part, then wait until the write buffer has drained.
 
         Raises:
             ConnectionError: the WebSocket is closed.
@@ -118,10 +119,10 @@ class WebSocket:
         try:
             self._request.write_raw(self._protocol.send(CloseConnection(code)))
         except LocalProtocolError:
-            pass  # closed already
+            pass  # already closed
 
     async def close(self, code: int = 1000) -> None:
-        """Send a close frame and wait for the client's. `messages` must still be read in the meantime."""
+        """Send a close frame and wait for the client's reply. Another task must keep reading `messages`."""
         self._send_close(code)
         try:
             async with asyncio.timeout(self._close_seconds):
