@@ -1,6 +1,6 @@
-"""The web console: pages for browsers that show the keys, their history and the cluster.
+"""The web console: a browser UI that shows the keys, their history and the cluster.
 
-`static` has the pages. They call the JSON gateway, with the rights of the person who has signed in. The
-modules here serve these files and what the gateway cannot tell: the versions of a key, the recent activity of
-the member, what fills its database, and calls to other members.
+The pages are in `static`. They call the JSON gateway with the permissions of the signed-in user. The modules
+in this package serve those files and add what the gateway lacks: the versions of a key, the member's recent
+activity, a breakdown of database usage, and RPCs to other members.
 """

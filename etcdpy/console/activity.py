@@ -1,4 +1,4 @@
-"""Samples the metrics of the last minutes, for the charts of the console."""
+"""Samples the member's metrics over the last few minutes, for the console's charts."""
 
 from __future__ import annotations
 
@@ -19,9 +19,10 @@ READS: Final = frozenset(("range", "readonly_txn"))
 
 
 class Sample(TypedDict):
-    """The activity of one interval. Without requests there is no latency.
+    """The member's activity during one sampling interval.
 
-    `p99_latency_ms` is an upper limit for 99 % of the requests: a power of two.
+    The latencies are None if there were no requests. `p99_latency_ms` is the upper bound, a power of two, of
+    the histogram bucket that contains the 99th percentile.
     """
 
     unix_ms: int
@@ -34,7 +35,7 @@ class Sample(TypedDict):
 
 
 class _Totals(NamedTuple):
-    """Requests since the start of the member. `buckets` counts them by duration."""
+    """Request totals since the member started. `buckets` is the latency histogram."""
 
     reads: int
     seconds: float
@@ -55,7 +56,7 @@ class Activity:
         self._before = self._totals()
 
     def sample(self) -> None:
-        """Append the activity since the last sample. Has to be called every `INTERVAL_S` seconds."""
+        """Record the activity since the last sample. Must be called every `INTERVAL_S` seconds."""
         before, now = self._before, self._totals()
         self._before = now
         buckets = [new - old for new, old in zip(now.buckets, before.buckets, strict=True)]
@@ -85,7 +86,7 @@ class Activity:
 
 
 def _p99_ms(buckets: list[int]) -> float:
-    """Return the upper bound of the bucket with the 99th percentile. That of the last bucket is unknown."""
+    """Return the upper bound of the bucket that holds the 99th percentile, capped at the highest bound."""
     rank = 0.99 * sum(buckets)
     index = next(index for index, count in enumerate(accumulate(buckets)) if count >= rank)
     return 1000 * REQUEST_BOUNDS[min(index, len(REQUEST_BOUNDS) - 1)]

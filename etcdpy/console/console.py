@@ -1,4 +1,4 @@
-"""Handles the requests below `/console/`: files, and calls that the JSON gateway does not have."""
+"""Handles requests under `/console/`: static files, and API calls that the JSON gateway does not offer."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ PREFIX: Final = "/console/"
 BODY_BYTES_MAX = 1 << 20
 VERSIONS_PER_PAGE = 50
 _MEMBERS: Final = "members/"
-# Larger than each revision.
+# A sentinel that is larger than any revision.
 _NO_REVISION: Final = (1 << 63) - 1
 
 
@@ -63,7 +63,7 @@ class Console:
         self._backpressure = UNLIMITED
 
     def start(self, listeners: Listeners) -> None:
-        """Record the activity of the member until its listeners stop."""
+        """Start sampling the member's activity. Sampling stops when the listeners stop."""
         self._backpressure = listeners.port.backpressure
         listeners.every(INTERVAL_S, self._activity.sample)
 
@@ -77,17 +77,17 @@ class Console:
         return {PREFIX: self._handle, "/": self._redirect_browser}
 
     async def _redirect_browser(self, request: Request) -> Response:
-        """Lead browsers from the root to the console."""
+        """Redirect browsers from `/` to the console."""
         is_browser = request.method == "GET" and "text/html" in request.headers.get("accept", "")
         if is_browser and self._serves(request):
             return redirect(request, PREFIX)
         return not_found()
 
     async def _handle(self, request: Request) -> Response:
-        """Serve a file with GET, and a call with POST."""
+        """Serve a static file for GET, or run an API call for POST."""
         if not self._serves(request):
             return not_found()
-        # --cors is about the JSON gateway. Pages of other sites do not use the console.
+        # Drop the CORS headers: --cors applies to the JSON gateway, not to the console.
         request.extra_headers = {}
         name = request.path.removeprefix(PREFIX)
         if request.method in ("GET", "HEAD"):
@@ -108,11 +108,11 @@ class Console:
             call.release()
 
     def _serves(self, request: Request) -> bool:
-        """Return whether the console is on for this client. A client on a unix socket has no address."""
+        """Return whether the console is enabled for this client. Unix socket clients count as local."""
         return self._serves_other_machines or not request.remote or is_loopback(request.remote)
 
     def _check_name(self, request: Request) -> Response | None:
-        """Refuse names of other sites that lead to this machine (DNS rebinding)."""
+        """Reject a loopback request whose Host header names another site (DNS rebinding)."""
         if not is_loopback(request.remote):
             return None
         return self._access.check_page(
@@ -120,16 +120,17 @@ class Console:
         )
 
     def _check_origin(self, request: Request) -> Response | None:
-        """Refuse calls of other sites' pages. Only browsers send an origin."""
+        """Reject cross-origin requests from other sites. Only browsers send an Origin header."""
         origin = request.headers.get("origin")
         if origin is None or origin.partition("://")[2] == request.host:
             return None
         return self._access.check_page(request, origin)
 
     async def _call(self, request: Request, call: GatewayCall, name: str, body: bytes) -> Response:
-        """Run a call with the rights of its token."""
+        """Run a console API call with the permissions of the request's token."""
         if name.startswith(_MEMBERS):
-            # The other member checks the rights. But only users may learn which members exist and respond.
+            # The target member checks permissions. Require a login here, to hide which members exist and are
+            # up.
             if self._member.state.auth.is_enabled:
                 user_info(self._member, call)
             member_id, _, method = name.removeprefix(_MEMBERS).partition("/")
@@ -147,22 +148,23 @@ class Console:
         return Response(200, json.dumps(response), JSON)
 
     def _show_activity(self, call: Call) -> dict[str, object]:
-        """Return the samples of the last minutes, to every user."""
+        """Return the recent activity samples. Any authenticated user may read them."""
         if self._member.state.auth.is_enabled:
             user_info(self._member, call)
         return {"samples": list(self._activity.samples)}
 
     async def _show_findings(self, call: Call) -> dict[str, object]:
-        """Return the report of `etcdpyctl doctor`, to every user. All may read statuses and metrics."""
+        """Return the `etcdpyctl doctor` report. Like status and metrics, it is open to every user."""
         if not self._member.state.auth.is_enabled:
             return await self._findings.report(None)
         user_info(self._member, call)
         return await self._findings.report(token_of(call))
 
     def _list_versions(self, call: Call, key: bytes, before: int) -> dict[str, object]:
-        """Return versions of a key, newest first. `next` is the field `before` for the next page.
+        """Return one page of a key's versions, newest first. Pass `next` as `before` to get the next page.
 
-        A version can be read at its `revision`. That is later than its `mod_revision` after a compaction.
+        Each version can be read at its `revision`, which after a compaction may be later than its
+        `mod_revision`.
         """
         if self._member.state.auth.is_enabled:
             check_read(self._member, call, key)
@@ -181,7 +183,7 @@ class Console:
 
 
 def _parse_versions_request(body: bytes) -> tuple[bytes, int]:
-    """Return the key and the revision before which versions are listed.
+    """Parse a `versions` request into the key and the exclusive upper bound on revisions.
 
     Raises:
         RpcError: the request is invalid.

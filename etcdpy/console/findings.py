@@ -1,7 +1,7 @@
-"""Runs the examination of `etcdpyctl doctor` for the view of the cluster.
+"""Runs the `etcdpyctl doctor` checks for the console's cluster page.
 
-It blocks, so it runs in threads. The serving member is read directly, because it may be unable to connect to
-its own advertised URL.
+The checks block, so they run in threads. The local member is read directly, because it may be unable to
+connect to its own advertised URL.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ if TYPE_CHECKING:
 
 STEP_S: Final = 2.0
 EXAMINATIONS_MAX: Final = 2
-# How long a handshake without a certificate is remembered. Members log each one that they refuse.
+# How long to cache the results of TLS probes without a client certificate. Members log every rejected probe.
 HANDSHAKES_S: Final = 60.0
 
 
 class Findings:
-    """Examines the cluster with the token of the caller. Callers with the same token share a report.
+    """Runs the doctor checks with the caller's token. Concurrent callers with the same token share a run.
 
     Args:
-        families: the metrics of this member.
+        families: returns the metrics of this member.
     """
 
     def __init__(self, config: Config, member: MemberView, families: Callable[[], Iterable[Family]]) -> None:
@@ -52,7 +52,7 @@ class Findings:
         return await asyncio.shield(self._running[token])
 
     async def close(self) -> None:
-        """Stop waiting for the examinations. Their threads end at their time limits."""
+        """Stop waiting for running checks. Their threads exit when their timeouts expire."""
         tasks = list(self._running.values())
         for task in tasks:
             task.cancel()
@@ -65,7 +65,7 @@ class Findings:
             return await asyncio.wrap_future(threads.start(self._examine, asyncio.get_running_loop(), token))
 
     def _examine(self, loop: asyncio.AbstractEventLoop, token: str | None) -> dict[str, object]:
-        # The imports are here because they take a fifth of a second.
+        # Import lazily: these modules take about 0.2 s to load.
         from etcdpy.client.settings import Settings
         from etcdpy.console.local_source import LocalSource
         from etcdpy.doctor.gathering import gather

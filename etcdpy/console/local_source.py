@@ -1,4 +1,4 @@
-"""Lets an examination in another thread read the member of this process, through its event loop."""
+"""Lets the doctor checks, which run in another thread, read the local member through its event loop."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ T = TypeVar("T")
 Request = TypeVar("Request", bound="Message")
 Response = TypeVar("Response", bound="Message")
 
-# Ends the thread if the event loop has stopped.
+# Timeout for calls into the event loop, so that the thread exits if the loop has stopped.
 LOOP_WAIT_S: Final = 30.0
 
 
 class LocalSource:
-    """The `Source` for this member. The caller's rights have to be checked before."""
+    """The doctor's `Source` for the local member. It does not check permissions; the caller must."""
 
     def __init__(
         self,
@@ -51,15 +51,15 @@ class LocalSource:
         self._families = families
         self._loop = loop
         self._timeout_s = timeout_s
-        # The most protected URL stands for the member, because it decides which others receive the token.
+        # Use the most secure URL, because this URL determines which other members receive the token.
         self.url: str = max(config.advertise_client_urls, key=lambda url: (url.is_secure, not url.is_local))
 
     def connect(self) -> Contact:
-        """Return the status."""
+        """Return a `Contact` with the local member's status."""
         return Contact(url=self.url, status=self._read(self._status))
 
     def call(self, rpc: UnaryRpc[Request, Response], request: Request, token: str) -> Response:
-        """Call Status or MemberList. Raises EtcdError."""
+        """Run a Status or MemberList RPC on the local member. Raises EtcdError."""
         if not isinstance(request, pb.StatusRequest | pb.MemberListRequest):
             raise EtcdError("every user may see the console's report, so it has nothing that needs root")
         if isinstance(request, pb.MemberListRequest) and request.linearizable:
@@ -68,11 +68,11 @@ class LocalSource:
         return rpc.response.FromString(self._read(read).SerializeToString())
 
     def is_auth_enabled(self) -> bool:
-        """Return whether keys need a login."""
+        """Return whether authentication is enabled."""
         return self._read(lambda: self._member.state.auth.is_enabled)
 
     def with_details(self, contact: Contact) -> Contact:
-        """Add the metrics, the clock and the certificate."""
+        """Return `contact` with the member's metrics, clock offset and certificates added."""
         metrics = parse_metrics(self._read(lambda: exposition(self._families())))
         certificates = certificates_in(self._config.cert_file, self._config.trusted_ca_file)
         needs_certificate = metrics.flags["client-cert-auth"] == "true"
@@ -80,7 +80,7 @@ class LocalSource:
         return replace(contact, metrics=metrics, clock=ClockOffset(), port=port)
 
     def with_exact_clock(self, contact: Contact) -> Contact:
-        """Return the contact unchanged: this member has the clock of the examination."""
+        """Return `contact` unchanged: the local member and the doctor share the same clock."""
         return contact
 
     def _status(self) -> pb.StatusResponse:

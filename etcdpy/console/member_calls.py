@@ -1,8 +1,8 @@
-"""Forwards calls of the console to other members, because a browser may not reach them.
+"""Forwards console requests to other members, which the browser may be unable to reach.
 
-They are sent over gRPC: client URLs may have no JSON gateway, and a gateway refuses most certificates while
-authentication is enabled. The client library is imported only when it is needed, because that takes a fifth
-of a second.
+The requests are sent over gRPC, because a client URL may have no JSON gateway, and a gateway rejects most
+client certificates while authentication is enabled. The client library is imported lazily, because the import
+takes about 0.2 s.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.rpc.grpc.member_view import MemberView
 
-# Paths of the JSON gateway, with the names of the methods in `etcdpy.client.rpcs`.
+# Maps JSON gateway paths to RPC names in `etcdpy.client.rpcs`.
 METHODS: Final = {
     "maintenance/status": "STATUS",
     "maintenance/defragment": "DEFRAGMENT",
     "maintenance/transfer-leadership": "MOVE_LEADER",
 }
 STATUS_S = 2.0
-# Defragmenting a large database takes long.
+# A generous timeout, because defragmenting a large database is slow.
 CALL_S = 600.0
 
 
 class _MayRepeat(RpcError):
-    """A URL is unavailable, and the call was not sent or only reads. So the next URL may get it."""
+    """A URL is unavailable, and the RPC is safe to retry at the next URL: it was unsent or read-only."""
 
 
 class MemberCalls:
@@ -45,21 +45,21 @@ class MemberCalls:
     def __init__(self, config: Config, member: MemberView) -> None:
         self._config = config
         self._member = member
-        # By client URL. Connections stay open, so that the duration of a call is that of the network.
+        # Transports by client URL. They stay open, so that measured latency excludes connection setup.
         self._transports: dict[str, AsyncTransport] = {}
 
     async def close(self) -> None:
-        """Close all connections, which ends their calls."""
+        """Close all connections, which aborts their pending RPCs."""
         while self._transports:
             await self._transports.popitem()[1].close()
 
     async def forward(self, member_id: str, method: str, body: bytes, token: str | None) -> Response:
-        """Return the response of the first client URL of a member that can be reached.
+        """Forward a request to the member's first reachable client URL and return the response.
 
-        Its header `Server-Timing` has the duration of the call.
+        The `Server-Timing` response header holds the duration of the RPC.
 
         Raises:
-            RpcError: there is no such member or method, the member cannot be reached, or it refuses the call.
+            RpcError: the member or method does not exist, or the member is unreachable or rejects the RPC.
         """
         if method not in METHODS:
             raise RpcError(Code.NOT_FOUND, "Not Found")
@@ -80,7 +80,7 @@ class MemberCalls:
         raise RpcError(Code.UNAVAILABLE, reason)
 
     async def _call(self, url: str, method: str, body: bytes, token: str | None) -> str:
-        """Return the response as JSON. Raises RpcError."""
+        """Send the RPC to `url` and return the response as JSON. Raises RpcError."""
         import grpc
 
         from etcdpy.client import EtcdError, rpcs
@@ -90,7 +90,7 @@ class MemberCalls:
         rpc = getattr(rpcs, METHODS[method])
         request = rpc.request()
         decode(body, request)
-        # With the mark, the member does not take the name in our certificate for the user.
+        # The gateway marker keeps the member from using our certificate's common name as the user.
         metadata = ((GATEWAY_MARK, JSON), *(() if token is None else (("token", token),)))
         timeout_s = STATUS_S if method == "maintenance/status" else CALL_S
         transport = self._transport(url)
@@ -99,10 +99,10 @@ class MemberCalls:
         except (grpc.RpcError, EtcdError) as raised:
             error = raised.with_traceback(None) if isinstance(raised, EtcdError) else error_from_rpc(raised)
         if error.code is grpc.StatusCode.UNAVAILABLE and self._transports.get(url) is transport:
-            # The next call connects again, without a pause and with the certificates of that time.
+            # Drop the transport, so that the next RPC reconnects without backoff and reloads certificates.
             del self._transports[url]
             await transport.close()
-        # grpcio's text about a failed connection is long, and the reason is at its end.
+        # grpcio's connection errors are verbose; keep only the reason at the end.
         text = error.text.rpartition(": ")[2] if "last error: " in error.text else error.text
         if isinstance(error, NotSent) or (rpc.repeatable and error.code is grpc.StatusCode.UNAVAILABLE):
             raise _MayRepeat(Code.UNAVAILABLE, text)
@@ -119,16 +119,15 @@ class MemberCalls:
 
 
 def client_tls(config: Config) -> Tls:
-    """Return the TLS settings with which this member calls the client ports of others."""
+    """Return the TLS settings that this member uses to connect to other members' client ports."""
     from etcdpy.client.routes import TunneledTls
 
     return TunneledTls(
-        # --trusted-ca-file is only set if clients need a certificate. The peer port's CA identifies members,
-        # too.
+        # --trusted-ca-file is set only if clients need certificates, so fall back to the peer CA.
         ca=config.trusted_ca_file or config.peer_trusted_ca_file or None,
         cert=config.client_cert_file or config.cert_file or None,
         key=config.client_key_file or config.key_file or None,
-        # Certificates of --auto-tls are signed by nobody.
+        # --auto-tls certificates are self-signed and cannot be verified.
         verify=bool(config.cert_file) or not config.auto_tls,
         is_strict=config.strict_certificates,
     )

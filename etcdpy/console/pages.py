@@ -1,4 +1,4 @@
-"""Serves the files of the console, with headers that restrict what a browser does with them."""
+"""Serves the console's static files with browser security headers."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _CONTENT_TYPES: Final = {
     ".js": "text/javascript; charset=utf-8",
     ".svg": "image/svg+xml",
 }
-# Scripts and styles come from files only, pages load nothing from elsewhere, and no site can frame them.
+# Security headers: no inline scripts or styles, no resources from other origins, and no framing.
 HEADERS: Final[Mapping[str, str]] = {
     "Content-Security-Policy": (
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
@@ -35,13 +35,13 @@ HEADERS: Final[Mapping[str, str]] = {
 
 
 def find_page(name: str) -> Response:
-    """Return a file below `/console/`, or status 404. The empty name is the start page."""
+    """Return the response for a file under `/console/`, or a 404. An empty name means `index.html`."""
     return _pages().get(name or "index.html") or not_found()
 
 
 @cache
 def _pages() -> dict[str, Response]:
-    """Read all files. Only names in this dictionary can be requested."""
+    """Load all static files. Only the names in the returned dictionary can be requested."""
     return {
         path.relative_to(_STATIC).as_posix(): Response(
             200, path.read_bytes(), _CONTENT_TYPES[path.suffix], HEADERS

@@ -1,4 +1,4 @@
-"""Runs the Usage service for the console, which is not part of etcd's JSON gateway."""
+"""Exposes the Usage service to the console. etcd's JSON gateway has no route for this service."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ if TYPE_CHECKING:
 async def scan_usage(
     member: MemberView, request: Request, call: GatewayCall, body: bytes
 ) -> dict[str, object]:
-    """Return the report for a UsageRequest in JSON. The scan ends if the browser leaves. Raises RpcError."""
+    """Run a usage scan for a JSON UsageRequest and return the report. Raises RpcError.
+
+    The scan is cancelled if the browser disconnects.
+    """
     message = UsageRequest()
     try:
         decode(body, message)
