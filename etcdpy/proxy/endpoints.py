@@ -1,7 +1,8 @@
-"""Finds the endpoints that a proxy connects to: those of `--endpoints`, or those in SRV records.
+"""Finds the endpoints that a proxy connects to, from `--endpoints` or from DNS SRV records.
 
-Without `--insecure-discovery`, only members with TLS are used whose certificate is valid for the domain of
-`--discovery-srv`. If no endpoint remains, those of `--endpoints` are used, as in etcd.
+Without `--insecure-discovery`, a discovered member is used only if it serves TLS with a certificate that is
+valid for the `--discovery-srv` domain. As in etcd, `--endpoints` is the fallback if no discovered endpoint
+remains.
 """
 
 from __future__ import annotations
@@ -37,12 +38,12 @@ VERIFICATION_TIMEOUT_S: Final = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """The address of a member for clients.
+    """The client address of a member.
 
     Attributes:
-        url: the text in `--endpoints`, which may have no scheme, or `https://HOST:PORT` from DNS.
-        priority: endpoints with a higher number are used only if no other is available.
-        weight: share of the connections among endpoints of the same priority.
+        url: the value from `--endpoints`, possibly without a scheme, or `https://HOST:PORT` from DNS.
+        priority: the SRV priority. Higher values are used only if no lower one is available.
+        weight: the relative share of connections among endpoints with the same priority.
     """
 
     url: str
@@ -53,10 +54,10 @@ class Endpoint:
 async def find_endpoints(
     options: Options, ca_file: str, log: Logger, resolver: SrvResolver | None = None
 ) -> list[Endpoint]:
-    """Return the endpoints that the `FLAGS` describe.
+    """Return the endpoints selected by the command-line `FLAGS`.
 
     Args:
-        ca_file: verifies the certificates of discovered endpoints; empty for the CAs of the system.
+        ca_file: the CA file for verifying discovered endpoints; empty to use the system's CAs.
 
     Raises:
         CommandError: DNS has no records for the domain.
@@ -81,7 +82,7 @@ def _urls(endpoints: Sequence[Endpoint]) -> list[str]:
 
 
 async def _select_verified(found: list[Endpoint], domain: str, ca_file: str, log: Logger) -> list[Endpoint]:
-    """Return the endpoints that have a valid certificate for the domain. The others are logged."""
+    """Return the endpoints that have a valid certificate for `domain`, and log the rejected ones."""
     log.info("validating discovered SRV endpoints", srv_server=domain, endpoints=_urls(found))
     try:
         context = ReloadingContext(
@@ -102,7 +103,7 @@ async def _select_verified(found: list[Endpoint], domain: str, ca_file: str, log
 
 
 async def _find_problem(url: str, domain: str, context: ReloadingContext) -> str:
-    """Return why an endpoint must not be used, or an empty text."""
+    """Return why an endpoint fails TLS verification, or an empty string if it passes."""
     scheme, _, address = url.partition("://")
     if scheme != "https":
         return f'"{url}" is insecure'
@@ -110,7 +111,7 @@ async def _find_problem(url: str, domain: str, context: ReloadingContext) -> str
     try:
         async with asyncio.timeout(VERIFICATION_TIMEOUT_S):
             _, writer = await asyncio.open_connection(host, int(port), ssl=context, server_hostname=domain)
-    except OSError as error:  # also TimeoutError and ssl.SSLError
+    except OSError as error:  # includes TimeoutError and ssl.SSLError
         return f'"{url}" failed to dial ({error_text(error)})'
     writer.transport.abort()
     return ""

@@ -1,6 +1,6 @@
-"""`etcdpy gateway start`: forwards TCP connections of clients to the members of a cluster.
+"""`etcdpy gateway start`: forwards client TCP connections to the members of a cluster.
 
-Flags, messages and exit codes are those of `etcd gateway`. `tcp_forwarding` moves the bytes.
+Flags, messages and exit codes match `etcd gateway`. The forwarding itself is in `tcp_forwarding`.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ if TYPE_CHECKING:
     from etcdpy.logs.logger import Logger
     from etcdpy.srv_records import SrvResolver
 
-# The delay for `--retry-delay=0`, as in etcd.
+# The retry delay used when `--retry-delay` is 0, as in etcd.
 RETRY_DELAY_DEFAULT_S: Final = 300.0
 PORT_MAX: Final = 65535
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run `etcdpy gateway` with the arguments after these words and return the exit code."""
+    """Run `etcdpy gateway` with the remaining command-line arguments and return the exit code."""
     return command.run(GATEWAY, arguments)
 
 
@@ -57,12 +57,12 @@ async def _serve(options: Options, log: Logger) -> NoReturn:
         starting.result()
         process.raise_descriptor_limit()
         process.notify_init(log)
-    # The event loop is not closed, because that may wait for clients that do not read.
+    # Exit without closing the event loop, which could block on clients that have stopped reading.
     os._exit(process.end_by(await received))
 
 
 async def open_gateway(options: Options, log: Logger, resolver: SrvResolver | None = None) -> asyncio.Server:
-    """Start to forward connections. Raises CommandError with the text of etcd."""
+    """Start forwarding connections. Raises CommandError with etcd's error texts."""
     found = await endpoints.find_endpoints(options, options.text("trusted-ca-file"), log, resolver)
     targets = [_parse_endpoint(endpoint) for endpoint in found]
     if not targets:
@@ -84,7 +84,7 @@ async def open_gateway(options: Options, log: Logger, resolver: SrvResolver | No
 
 
 def _parse_endpoint(endpoint: endpoints.Endpoint) -> Target:
-    """Return the address in `host:port` or in a URL. Raises CommandError."""
+    """Parse an endpoint, given as `host:port` or as a URL, into a `Target`. Raises CommandError."""
     address = endpoint.url.partition("://")[2].partition("/")[0] or endpoint.url
     address = address.rpartition("@")[2]
     try:
@@ -103,7 +103,7 @@ def _parse_address(address: str) -> tuple[str, int]:
 
 
 async def _check_listen_address(address: str, targets: Sequence[Target]) -> tuple[str, int]:
-    """Return the IP address and the port to listen at. Raises CommandError."""
+    """Validate the listen address and return its IP address and port. Raises CommandError."""
     try:
         host, port = _parse_address(address)
     except ValueError:
@@ -120,9 +120,9 @@ async def _check_listen_address(address: str, targets: Sequence[Target]) -> tupl
 
 
 def _is_reached_by(listening: str, address: str) -> bool:
-    """Return whether connections to an IP address arrive at a listener.
+    """Return whether connections to `address` would reach a listener bound to `listening`.
 
-    The gateway would connect to itself without end (CVE-2020-15114).
+    If they would, the gateway would connect to itself in an endless loop (CVE-2020-15114).
     """
     return address == listening or (is_wildcard(listening) and is_local(_family(address), (address, 0)))
 
@@ -132,7 +132,7 @@ def _family(address: str) -> socket.AddressFamily:
 
 
 async def _resolve(host: str, purpose: str) -> list[str]:
-    """Return the IP addresses of a host, IPv4 first. Raises CommandError, whose text contains the purpose."""
+    """Return the IP addresses of a host, IPv4 first. Raises CommandError, which mentions `purpose`."""
     try:
         if not host:
             raise OSError("no host")

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 LISTEN_ADDRESS: Final = "127.0.0.1:23790"
 INT32_MAX: Final = 2**31 - 1
 UINT32_MAX: Final = 2**32 - 1
-# For disabled pings to the cluster.
+# A keepalive interval so long that it effectively disables pings to the cluster.
 NEVER_S: Final = INT32_MAX / 1000
 
 FLAGS: Final = (
@@ -102,7 +102,7 @@ FLAGS: Final = (
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run `etcdpy grpc-proxy` with the arguments after these words and return the exit code."""
+    """Run `etcdpy grpc-proxy` with the remaining command-line arguments and return the exit code."""
     return command.run(GRPC_PROXY, arguments)
 
 
@@ -186,7 +186,7 @@ async def serve(options: Options, port: Config, log: Logger) -> signal.Signals:
 
 
 def read_settings(options: Options, port: Config, found: tuple[str, ...]) -> ProxySettings:
-    """Return the settings for these endpoints. Raises OSError, BadCertificate, BadEndpoint, ValueError."""
+    """Build the proxy settings from flags. Raises OSError, BadCertificate, BadEndpoint, ValueError."""
     ca, cert, key = (path_or_none(options.text(name)) for name in ("cacert", "cert", "key"))
     verify = not options.is_set("insecure-skip-tls-verify")
     tls: Tls | None = (
@@ -215,7 +215,7 @@ def read_settings(options: Options, port: Config, found: tuple[str, ...]) -> Pro
             keepalive_time=options.seconds("dial-keepalive-time") or NEVER_S,
             keepalive_timeout=options.seconds("dial-keepalive-timeout"),
             keepalive_without_calls=options.is_set("permit-without-stream"),
-            # A member refuses slightly larger requests with etcd's own error.
+            # Forward slightly oversized requests, so that the member rejects them with etcd's own error.
             max_request_bytes=port_limits(port).receive_bytes_max,
             max_message_bytes=options.number("max-recv-bytes"),
         ),

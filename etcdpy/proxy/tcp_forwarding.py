@@ -1,8 +1,8 @@
-"""Forwards TCP connections to endpoints, and keeps endpoints that do not accept connections out of use.
+"""Forwards TCP connections to endpoints, and takes unreachable endpoints out of rotation.
 
 `Forwarder` selects an endpoint for each client. `_Connection` is one end of a forwarded connection. The event
-loop reads into a buffer that all connections share and writes what was received at once, so that an idle
-connection has no buffers, and the data of an active one is copied once.
+loop reads into a buffer shared by all connections, and the data is written out immediately. An idle
+connection therefore holds no buffers, and forwarded data is copied only once.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ if TYPE_CHECKING:
     from etcdpy.logs.logger import Logger
 
 CONNECT_TIMEOUT_S: Final = 5.0
-# Go's program has this length if the system allows it.
+# The listen backlog. etcd's gateway uses the same value if the system allows it.
 BACKLOG: Final = 4096
-# Errors of this machine. The endpoint is not their reason and remains in use.
+# Errors caused by a lack of local resources. They do not deactivate the endpoint.
 LOCAL_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRNOTAVAIL)
-# Share of the connections for an endpoint with weight 0 beside others with weights (RFC 2782: very small).
+# The weight used for a weight-0 endpoint when others have weights. RFC 2782 asks for a very small share.
 SMALLEST_WEIGHT: Final = 0.01
 
 
 @dataclass(slots=True, eq=False)
 class Target:
-    """An endpoint that gets connections while it is active."""
+    """An endpoint to forward to. It receives new connections only while `is_active` is true."""
 
     host: str
     port: int
@@ -49,8 +49,8 @@ class Target:
 class Forwarder:
     """Connects each client to one of the targets.
 
-    A target that refuses a connection gets no more until it accepts one, which is tried every `retry_delay`
-    seconds. Connections that exist are not affected.
+    A target that refuses a connection is deactivated, and is probed every `retry_delay` seconds until it
+    accepts again. Existing connections are not affected.
     """
 
     def __init__(
@@ -78,9 +78,10 @@ class Forwarder:
         task.add_done_callback(self._tasks.discard)
 
     async def _connect(self, client: _ClientConnection) -> None:
-        """Connect a client to the first target that accepts, or close it.
+        """Connect a client to the first target that accepts, or close the client if none does.
 
-        Only connecting is repeated. The client's bytes go to one target, so no request is sent twice.
+        Only the connection attempt is retried. The client's bytes go to one target, so no request is sent
+        twice.
         """
         while (target := self.pick()) is not None:
             try:
@@ -95,7 +96,7 @@ class Forwarder:
         client.transport.close()
 
     def pick(self) -> Target | None:
-        """Return an active target of the best priority: by weight, or in turn if none has a weight."""
+        """Pick an active target with the best priority: by weight, or round-robin without weights."""
         active = [target for target in self._targets if target.is_active]
         best = min((target.priority for target in active), default=0)
         active = [target for target in active if target.priority == best]
@@ -115,7 +116,7 @@ class Forwarder:
         self._run(self._reactivate(target))
 
     async def _reactivate(self, target: Target) -> None:
-        """Wait until the target accepts a connection again."""
+        """Probe the target periodically, and reactivate it once it accepts a connection."""
         interval = timedelta(seconds=self._retry_delay)
         while not target.is_active:
             await asyncio.sleep(self._retry_delay)
@@ -142,13 +143,13 @@ async def _open(target: Target, protocol: Callable[[], asyncio.Protocol]) -> asy
 
 
 class _Connection(asyncio.Protocol):
-    """One of the two connections between a client and a target.
+    """One of the two connections that link a client to a target.
 
-    What it receives is written to the other one. If that cannot be sent yet, this one stops reading.
+    Received data is written to the paired connection. Reading pauses while that connection's buffer is full.
 
     Attributes:
-        other: the other connection; None before it exists and after this one is closed.
-        has_ended: whether the peer has closed its half of the connection.
+        other: the paired connection; None before it exists and after this one is closed.
+        has_ended: whether the remote end has half-closed this connection.
     """
 
     __slots__ = ("_forward", "has_ended", "other", "transport")
@@ -166,7 +167,7 @@ class _Connection(asyncio.Protocol):
         self._forward(data)
 
     def eof_received(self) -> bool:
-        """Close this half of the other connection, or both connections if the other half has ended before."""
+        """Forward the EOF to the paired connection, or close both if both directions have now ended."""
         self.has_ended = True
         if self.other is None:
             return True
@@ -184,14 +185,14 @@ class _Connection(asyncio.Protocol):
             self.other.transport.resume_reading()
 
     def connection_lost(self, error: Exception | None) -> None:
-        """Close the other connection once it has sent everything."""
+        """Close the paired connection once its write buffer has been sent."""
         other, self.other = self.other, None
         if other is not None:
             other.transport.close()
 
 
 class _ClientConnection(_Connection):
-    """The connection to a client. What the client sends before a target is connected is kept."""
+    """The connection to a client. It buffers data that arrives before a target is connected."""
 
     __slots__ = ("_accept", "_early")
 
@@ -210,7 +211,7 @@ class _ClientConnection(_Connection):
         self.transport.pause_reading()
 
     def start_forwarding(self, target: _TargetConnection) -> None:
-        """Send to the target what the client has sent, then forward all that follows."""
+        """Send the client's buffered data to the target, then forward all further data directly."""
         self.other = target
         self._forward = target.transport.write
         target.transport.writelines(self._early)

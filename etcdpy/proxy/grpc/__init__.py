@@ -1,5 +1,5 @@
-"""The parts of `etcdpy grpc-proxy`: a server for the clients, which is a client of the cluster.
+"""The implementation of `etcdpy grpc-proxy`, which acts as a server to clients and a client to members.
 
-`forwarding` sends most calls to the cluster unchanged. `watches` joins watches of the same range. `namespace`
-adds the prefix of `--namespace` to keys and removes it again.
+`forwarding` sends most RPCs to the cluster unchanged. `watches` coalesces watches on the same range.
+`namespace` adds the `--namespace` prefix to keys in requests and strips it from responses.
 """

@@ -1,4 +1,4 @@
-"""The Watch service of the proxy: the watches of one client's stream."""
+"""The proxy's Watch service, which manages the watches on each client stream."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from etcdpy.proxy.grpc.watches import EncodedEvents, JoinedWatches
     from etcdpy.rpc.grpc.call import Call
 
-# Larger responses are divided for clients that want it. This is the limit of a member with default settings.
+# Larger responses are fragmented if the client requests it. The size matches a member's default limit.
 FRAGMENT_BYTES: Final = 1536 * 1024 + GRPC_OVERHEAD_BYTES
 UNWANTED_TYPES: Final = {
     pb.WatchCreateRequest.NOPUT: kv.Event.PUT,
@@ -35,10 +35,10 @@ UNWANTED_TYPES: Final = {
 
 
 class ClientWatches:
-    """All watches of one call.
+    """All watches on one client's Watch stream.
 
-    The next request is read when the cluster has answered the last create request. So responses are in order,
-    and a watch can only be cancelled after its creation.
+    The next request is read only after the cluster has answered the previous create request. This keeps
+    responses in order, and ensures that a watch is created before it can be cancelled.
     """
 
     def __init__(self, call: Call, cluster: ClusterClient, joined: JoinedWatches) -> None:
@@ -50,7 +50,7 @@ class ClientWatches:
         self._slow: list[ClientWatch] = []
         self._has_waited = False
         self._unreported: set[ClientWatch] = set()
-        """Watches whose progress is still unknown since the last progress request."""
+        """Watches that have not reported progress since the client's last progress request."""
         self._creating: ClientWatch | None = None
         call.on_message = self._on_message
         call.on_cancel = self._close
@@ -118,7 +118,7 @@ class ClientWatches:
         self._read_next()
 
     def refuse(self, reason: str, watch_id: int) -> None:
-        """Respond to a create request that is refused. Its id can be used again."""
+        """Send the response for a rejected create request, and free its watch ID for reuse."""
         if self._next_id == watch_id + 1:
             self._next_id = watch_id
         self.send(
@@ -138,7 +138,7 @@ class ClientWatches:
             self.call.resume_reading()
 
     def report(self, watcher: ClientWatch) -> None:
-        """Note that a watch has reported its progress or ended. After the last one, answer the request."""
+        """Record that a watch has reported progress or ended. Answer the progress request once all have."""
         if watcher in self._unreported:
             self._unreported.remove(watcher)
             if not self._unreported and self._watchers:
@@ -146,11 +146,11 @@ class ClientWatches:
                 self.send(pb.WatchResponse(header=slowest.header, watch_id=INVALID_WATCH_ID))
 
     def pause(self, watcher: ClientWatch) -> None:
-        """Continue a watch when the client has read what was sent."""
+        """Pause a watch until the client has read its pending responses."""
         self._slow.append(watcher)
 
     def has_memory(self, fields: list[bytes]) -> bool:
-        """Return whether there is memory for these events. If not, paused watches continue when there is."""
+        """Return whether the events fit in the memory budget. If not, schedule paused watches to resume."""
         call = self.call
         size = call.memory_of(sum(map(len, fields)), max(fields, key=len))
         has_waited, self._has_waited = self._has_waited, False
@@ -160,7 +160,7 @@ class ClientWatches:
             call.client.wait(call, Need.MESSAGE, size, self._continue_paused)
         return False
 
-    # Callbacks of the transport.
+    # Transport callbacks.
 
     def _on_writable(self) -> None:
         if self._creating is None:
@@ -186,8 +186,8 @@ class ClientWatch:
     """One watch of a client. Implements `watches.Watcher`.
 
     Attributes:
-        header: of the latest response. The client has everything up to its revision.
-        is_open: whether more events can follow. A closed watch keeps its id until the client cancels it.
+        header: the header of the latest response. All events up to its revision have been sent.
+        is_open: whether more events can follow. A closed watch keeps its ID until the client cancels it.
     """
 
     def __init__(self, watches: ClientWatches, watch_id: int, request: pb.WatchCreateRequest) -> None:
@@ -202,14 +202,14 @@ class ClientWatch:
         self._unwanted = frozenset(UNWANTED_TYPES[one] for one in request.filters if one in UNWANTED_TYPES)
 
     def created(self, header: pb.ResponseHeader) -> None:
-        """Tell the client that the watch was created, unless it only continues."""
+        """Send the `created` response, unless the watch is only resuming on a new cluster watch."""
         if not self.is_open:
             self.is_open = True
             self.header = header
             self._watches.created(self)
 
     def deliver(self, header: pb.ResponseHeader, events: EncodedEvents) -> bool:
-        """Send events to the client. Return False, without sending, if too many earlier ones are unread."""
+        """Send events to the client. Return False and pause instead if the client or memory is backed up."""
         call = self._watches.call
         if call.pending_bytes > PENDING_BYTES_MAX:
             self._watches.pause(self)
@@ -227,16 +227,16 @@ class ClientWatch:
         return True
 
     def progress(self, header: pb.ResponseHeader) -> None:
-        """Tell the client up to which revision it has all events, if it has asked for that."""
+        """Record the watch's progress, and send a progress notification if the client requested one."""
         if header.revision < self.header.revision:
-            return  # the joined watch is still behind this one
+            return  # the shared cluster watch still lags behind this watch
         self.header = header
         if self._request.progress_notify:
             self._send()
         self._watches.report(self)
 
     def ended(self, error: EtcdError) -> None:
-        """Tell the client that the cluster has refused or ended the watch."""
+        """Notify the client that the cluster has rejected or ended the watch."""
         reason = error.text if isinstance(error, WatchEnded) else str(rpc_error(error))
         was_open, self.is_open = self.is_open, False
         if not was_open:

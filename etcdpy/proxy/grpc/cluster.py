@@ -1,4 +1,4 @@
-"""The proxy's connection to the cluster. Calls have the token of the client for which they are made."""
+"""The proxy's connection to the cluster. Each forwarded RPC carries the original client's token."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ if TYPE_CHECKING:
     from etcdpy.client.settings import Settings
     from etcdpy.rpc.grpc.call import Call
 
-# Metadata that members read. A JWT may be in `authorization`.
+# Metadata keys that carry an auth token. A JWT may be sent in `authorization`.
 TOKENS: Final = ("token", "authorization")
 FORWARDED_METADATA: Final = (*TOKENS, "hasleader")
 
 
 class ClusterClient(AsyncClient):
-    """A client that can also act for others.
+    """A cluster client that can also send RPCs on behalf of the proxy's clients.
 
     Attributes:
-        header: the newest header of a response, for responses of the proxy itself.
+        header: the newest response header seen, used in responses that the proxy generates itself.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -34,15 +34,15 @@ class ClusterClient(AsyncClient):
         self._watch_streams: WeakValueDictionary[object, WatchStream] = WeakValueDictionary()
 
     def caller_for(self, call: Call) -> Caller:
-        """Return a caller that makes a client's call."""
+        """Return a `Caller` that forwards the token and `hasleader` metadata of a client's RPC."""
         metadata = _select(call, FORWARDED_METADATA)
         return self._caller.with_metadata(metadata) if metadata else self._caller
 
     def watch_stream_for(self, call: Call, start_revision: int) -> WatchStream:
-        """Return the stream for a watch with a client's token. It closes when its last watch has ended.
+        """Return the watch stream for a client's token. The stream closes when its last watch ends.
 
-        Before a future start revision is reached, etcd reports no progress on the whole stream, so such a
-        watch does not share the stream of others.
+        A watch that starts at a future revision gets a separate stream, because etcd reports no progress on
+        the whole stream until that revision is reached.
         """
         token = _select(call, TOKENS)
         kind = (token, start_revision if start_revision > self.header.revision + 1 else 0)
@@ -58,14 +58,13 @@ class ClusterClient(AsyncClient):
 
     @property
     def has_lost_leader(self) -> bool:
-        """Whether watches have no member at which they can continue. Only members with a leader accept
-        them."""
+        """Whether a watch stream cannot reconnect to any member. Members without a leader reject watches."""
         streams = self._watch_streams.values()
         return any(stream.is_needed() and stream.last_error is not None for stream in streams)
 
 
 def rpc_error(error: EtcdError) -> RpcError:
-    """Return the status for a client of the proxy."""
+    """Convert an error from the cluster into the gRPC status for the proxy's client."""
     return RpcError(Code(error.code.value[0]), error.text)
 
 

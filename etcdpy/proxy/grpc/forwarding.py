@@ -1,7 +1,7 @@
-"""Sends the clients' calls to the cluster and returns the responses.
+"""Forwards client RPCs to the cluster and relays the responses.
 
-A call is repeated at another member under the rules of `etcdpy.client`: only if it cannot have taken effect,
-or if a second execution changes nothing. Errors keep their status and their text.
+An RPC is retried on another member under the rules of `etcdpy.client`: only if it cannot have taken effect,
+or if it is idempotent. Errors keep their status code and message.
 """
 
 from __future__ import annotations
@@ -31,24 +31,24 @@ if TYPE_CHECKING:
     from etcdpy.proxy.grpc.namespace import Namespace
     from etcdpy.rpc.grpc.call import Call
 
-# For calls without a deadline. Longer than etcd's own timeouts.
+# The timeout for RPCs without a deadline. It is longer than etcd's own timeouts.
 TIMEOUT_S: Final = 15.0
-# These calls may take as long as they need.
+# RPCs that can run indefinitely and so get no default timeout.
 WITHOUT_TIMEOUT: Final = frozenset(
     {rpcs.LOCK, rpcs.CAMPAIGN, rpcs.COMPACT, rpcs.DEFRAGMENT, rpcs.HASH, rpcs.HASH_KV, rpcs.MOVE_LEADER}
 )
 WRITES: Final = frozenset({rpcs.PUT, rpcs.DELETE_RANGE, rpcs.TXN, rpcs.COMPACT, rpcs.LEASE_REVOKE})
-# Received renewals of a client that are not answered yet.
+# Reading from a keepalive stream pauses when this many lease renewals are queued.
 QUEUED_RENEWALS_MAX: Final = 100
-# The cluster's responses arrive whole, and are in memory three times: received, parsed and serialized. That
-# memory is reserved before their sizes are known.
+# A response from the cluster is held in memory three times: received, parsed and re-serialized. This memory
+# is reserved before the response size is known.
 COPIES: Final = 3
 LIST_BYTES: Final = 16 * READ_BYTES
 VALUE_BYTES: Final = READ_BYTES
 
 
 class Forwarding:
-    """The methods that are forwarded to the cluster.
+    """The handlers for the RPCs that are forwarded to the cluster.
 
     Args:
         is_ordered: a serializable read never returns an older revision than an earlier read.
@@ -100,16 +100,16 @@ class Forwarding:
         call.on_cancel = cancel
 
     def _read_in_turn(self, call: Call, read: Callable[[], Coroutine[Any, Any, None]], is_list: bool) -> None:
-        """Run a read when there is memory for its response. Those of single keys pass waiting lists."""
+        """Run a read once memory is available for its response. Single-key reads overtake range reads."""
         size, need = (self._list_bytes, Need.READ) if is_list else (VALUE_BYTES, Need.MESSAGE)
         call.client.read_in_turn(call, lambda end: self.run(call, read(), end), size, need)
 
     def _reply(self, call: Call, encoded: bytes) -> None:
-        """Send a response, and expect the next lists to be as large."""
+        """Send a response, and use its size to update the memory estimate for future range reads."""
         self._list_bytes = max(LIST_BYTES, COPIES * len(encoded), self._list_bytes * 15 // 16)
         call.reply(encoded)
 
-    # Unary calls.
+    # Unary RPCs.
 
     def _forward(self, rpc: rpcs.UnaryRpc[Any, Any], call: Call, data: bytes) -> None:
         request = decode_request(rpc.request, data)
@@ -156,13 +156,13 @@ class Forwarding:
             call.reply(cached)
 
     async def _read(self, call: Call, request: pb.RangeRequest, key: Hashable) -> None:
-        """Respond to a serializable read and keep the response."""
+        """Forward a serializable read, send the response and cache it."""
         writes = self.cache.writes
         self._namespace.enter(request)
         newest_revision = self._cluster.header.revision
         response = await self._send(rpcs.RANGE, call, request)
         if self._is_ordered and response.header.revision < newest_revision:
-            request.serializable = False  # this member is behind
+            request.serializable = False  # the member is lagging, so retry as a linearizable read
             response = await self._send(rpcs.RANGE, call, request)
         self._namespace.leave(response)
         encoded = response.SerializeToString()
@@ -194,13 +194,13 @@ class Forwarding:
             self._namespace.leave(response)
             call.send(response.SerializeToString())
             if call.pending_bytes > WRITABLE_BYTES:
-                end_turn()  # the client may want to read another stream first
+                end_turn()  # the client may be waiting for another stream before it reads this one
                 writable.clear()
                 await writable.wait()
         call.finish()
 
     def _keep_alive(self, call: Call, data: bytes) -> None:
-        """Renew leases, one after the other."""
+        """Handle a LeaseKeepAlive stream by forwarding its renewals one at a time."""
         requests: asyncio.Queue[bytes | None] = asyncio.Queue()
 
         def on_message(message: bytes) -> None:
@@ -220,7 +220,7 @@ class Forwarding:
                 call.resume_reading()
             request = decode_request(rpc.request, data)
             self._namespace.enter(request)
-            # Every attempt is sent after the client's request, from which the client counts the TTL.
+            # Retries are safe: the client counts the TTL from its own request, which precedes every attempt.
             response = await caller.call(rpc, request, timeout=TIMEOUT_S, repeatable=True)
             call.send(response.SerializeToString())
         call.finish()

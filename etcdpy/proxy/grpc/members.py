@@ -1,7 +1,7 @@
-"""The member list that clients of the proxy see: the proxies themselves, so that they stay connected to them.
+"""The proxy's MemberList, which lists proxies instead of members so that clients stay on the proxies.
 
-With `--resolver-prefix`, each proxy writes its address below this prefix, with a lease, and lists all that
-are there. The keys and values are those of etcd's proxies and of gRPC's name resolution with etcd.
+With `--resolver-prefix`, each proxy registers its address under that prefix with a lease, and lists all
+registered addresses. The keys and values have the format used by etcd's proxy and etcd's gRPC name resolver.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ if TYPE_CHECKING:
     from etcdpy.rpc.grpc.call import Call
 
 RETRY_S: Final = 1.0
-# The operation "add" of gRPC's name resolution.
+# The "add" operation code in gRPC name resolution records.
 ADDED: Final = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Registration:
-    """Where this proxy registers.
+    """Registers this proxy's address in the cluster and lists the registered proxies.
 
     Attributes:
         address: the advertised address of this proxy.
-        prefix: the common prefix of all proxies, with that of `--namespace`; empty if they do not register.
-        ttl_s: the address disappears after this time without a renewal.
+        prefix: the key prefix shared by all proxies, including `--namespace`; empty disables registration.
+        ttl_s: the TTL of the registration's lease.
     """
 
     address: str
@@ -42,7 +42,7 @@ class Registration:
     ttl_s: int = 0
 
     async def keep(self, client: AsyncClient, log: Logger) -> None:
-        """Register this proxy, and again whenever its lease is lost, until the task is cancelled."""
+        """Keep this proxy registered until cancelled, registering again whenever the lease is lost."""
         metadata = json.dumps({"name": socket.gethostname()}, separators=(",", ":"))
         value = json.dumps({"Op": ADDED, "Addr": self.address, "Metadata": metadata}, separators=(",", ":"))
         key = self.prefix + b"/" + self.address.encode()

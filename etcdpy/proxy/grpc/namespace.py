@@ -1,7 +1,7 @@
-"""The prefix of `--namespace`: added to the keys in requests, removed from those in responses.
+"""Adds the `--namespace` prefix to keys in requests and strips it from keys in responses.
 
-Clients of the proxy see only the keys below the prefix, without it. This also applies to locks and elections.
-Permissions of roles and snapshots always concern the whole cluster.
+Clients of the proxy see only the keys under the prefix. This also applies to locks and elections. Role
+permissions and snapshots are not namespaced.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ if TYPE_CHECKING:
 
 
 class Namespace(namespace.Namespace):
-    """The client library's namespace, for requests that other programs have encoded."""
+    """The client library's `Namespace`, adapted to requests encoded by arbitrary clients."""
 
     def enter(self, request: Message) -> None:
-        """Add the prefix to all keys of a request, and remove its unknown fields.
+        """Add the prefix to all keys in a request, and discard its unknown protobuf fields.
 
-        The cluster might read keys from these fields, which would be outside the namespace.
+        Unknown fields might contain keys that the cluster understands, and those would escape the namespace.
         """
         discard_unknown_fields(request)
         super().enter(request)

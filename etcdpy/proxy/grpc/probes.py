@@ -1,4 +1,4 @@
-"""HTTP endpoints of the proxy: health and metrics, its own and those of the cluster."""
+"""The proxy's HTTP endpoints for health and metrics, covering both the proxy and the cluster."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ if TYPE_CHECKING:
 
 TIMEOUT_S: Final = 1.0
 WATCH_TIMEOUT_S: Final = 3.0
-# The key that etcd's proxy reads and watches, too.
+# The key that health checks read and watch. etcd's proxy uses the same key.
 KEY: Final = "a"
 
 
 def health_page(find_problem: Callable[[AsyncClient], Awaitable[str]], client: AsyncClient) -> Handler:
-    """Return the handler that reports whether `find_problem` returns an empty text."""
+    """Return a health check handler that reports healthy if `find_problem` returns an empty string."""
 
     async def show(request: Request) -> Response:
         return health_response(await find_problem(client))
@@ -36,7 +36,7 @@ def health_page(find_problem: Callable[[AsyncClient], Awaitable[str]], client: A
 
 
 async def read_problem(client: AsyncClient) -> str:
-    """Return why the cluster cannot be read, or an empty text."""
+    """Try a read from the cluster. Return the failure reason, or an empty string on success."""
     try:
         await client.within(TIMEOUT_S).get(KEY)
     except PermissionDenied:
@@ -47,7 +47,7 @@ async def read_problem(client: AsyncClient) -> str:
 
 
 async def proxy_problem(client: AsyncClient) -> str:
-    """Return why the cluster cannot be read or watched, or an empty text."""
+    """Try a read and a watch on the cluster. Return the failure reason, or an empty string on success."""
     problem = await read_problem(client)
     if problem:
         return problem
@@ -61,7 +61,7 @@ async def proxy_problem(client: AsyncClient) -> str:
 
 
 def member_page(client: AsyncClient, http: HttpClient, path: str, *, is_secure: bool) -> Handler:
-    """Return the handler that shows a page of a member."""
+    """Return a handler that fetches `path` from a random member and relays the response."""
 
     async def show(request: Request) -> Response:
         endpoint = random.choice(client.endpoints)

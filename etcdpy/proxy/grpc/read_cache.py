@@ -1,8 +1,9 @@
-"""Responses to serializable reads, which may be slightly out of date.
+"""The proxy's cache for serializable reads, which are allowed to be slightly stale.
 
-A response is used for at most a second, until the next write through the same proxy, and only for clients
-with the same token. etcd's proxy keeps responses until they are overwritten through it, so that its clients
-may never see what others write, and it returns them to every client, whatever its permissions are.
+A response is cached for at most one second or until the next write through this proxy, and is served only to
+clients with the same token. etcd's proxy differs in two ways. It keeps a response until a write through the
+proxy invalidates it, so its clients may never see other writes. It also serves cached responses regardless of
+the client's permissions.
 """
 
 from __future__ import annotations
@@ -18,11 +19,11 @@ BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 class ReadCache:
-    """Serialized responses by request.
+    """A cache of serialized responses, keyed by request.
 
     Attributes:
-        hits, misses: how often `get` has found a response, and how often not.
-        writes: the number of writes so far.
+        hits, misses: the number of cache hits and misses in `get`.
+        writes: the number of writes through the proxy so far.
     """
 
     def __init__(self, clock: Callable[[], float]) -> None:
@@ -37,7 +38,7 @@ class ReadCache:
         return len(self._responses)
 
     def get(self, request: Hashable) -> bytes | None:
-        """Return the response to an earlier equal request, or None."""
+        """Return the cached response for `request`, or None if it is missing or has expired."""
         read_at, response = self._responses.get(request, (0.0, None))
         if response is None or self._clock() - read_at > LIFETIME_S:
             self.misses += 1
@@ -46,7 +47,7 @@ class ReadCache:
         return response
 
     def add(self, request: Hashable, response: bytes, writes: int) -> None:
-        """Keep a response, unless there was a write since the read began, when `writes` had this value."""
+        """Cache a response unless a write raced with the read. `writes` is the count before the read."""
         if writes != self.writes:
             return
         self._remove(request)
@@ -60,7 +61,7 @@ class ReadCache:
         self._size -= len(response)
 
     def written(self) -> None:
-        """Forget all responses, because a write may have changed them."""
+        """Clear the cache after a write, which may have invalidated any response."""
         self.writes += 1
         self._responses.clear()
         self._size = 0

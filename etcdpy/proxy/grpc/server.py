@@ -45,12 +45,12 @@ if TYPE_CHECKING:
 
 
 class NoTokens:
-    """The auth store of the proxy: the members check the tokens."""
+    """A stub auth store for the proxy, which leaves token checks to the members."""
 
     is_enabled = False
 
     def required_index(self, token: str, /) -> int:
-        """Return 0: no call has to wait."""
+        """Return 0, so that no RPC waits for a log index to be applied."""
         return 0
 
 
@@ -61,7 +61,7 @@ class ProxyState:
 
 
 class RoutedProxy:
-    """What the router knows of the cluster. Implements `member_view.RoutedMember`."""
+    """Presents the proxy to the router as if it were a member. Implements `member_view.RoutedMember`."""
 
     is_learner = False
     is_capable = True
@@ -74,25 +74,25 @@ class RoutedProxy:
 
     @property
     def leader_id(self) -> int:
-        """0 if the cluster has no leader, otherwise 1: only that matters for the router."""
+        """0 if the cluster has no leader, otherwise 1. The router only checks whether a leader exists."""
         return 0 if self._cluster.has_lost_leader else 1
 
     def confirm_read(self, done: Callable[[Exception | None], None]) -> None:
-        """Call `done` at once: the members confirm the reads."""
+        """Call `done` immediately: the members, not the proxy, ensure linearizability."""
         done(None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProxySettings:
-    """What a proxy does.
+    """The configuration of a gRPC proxy.
 
     Attributes:
-        port: the settings of its listeners.
-        cluster: the connection to the cluster.
-        http: reads the metrics of the members.
-        sync_interval_s: how often the endpoints are read from the cluster; 0 for never.
-        is_ordered: whether serializable reads never go back in time.
-        logs_calls: whether each call is logged.
+        port: the settings of the proxy's listeners.
+        cluster: the settings of the connection to the cluster.
+        http: the HTTP client that fetches metrics from members.
+        sync_interval_s: how often the endpoints are refreshed from the cluster; 0 disables this.
+        is_ordered: whether serializable reads never return an older revision than earlier reads.
+        logs_calls: whether each RPC is logged.
     """
 
     port: Config
@@ -183,7 +183,7 @@ class Proxy:
     # Start and stop.
 
     async def start(self) -> None:
-        """Serve clients. Raises OSError."""
+        """Bind the listeners and start serving clients. Raises OSError."""
         await self._listeners.bind()
         await self._listeners.start()
         registration, interval_s = self._settings.registration, self._settings.sync_interval_s
@@ -204,7 +204,7 @@ class Proxy:
             await asyncio.sleep(interval_s)
 
     async def stop(self) -> None:
-        """Refuse new calls, let running ones finish for a short time, and leave the cluster."""
+        """Reject new RPCs, give running ones a short grace period, and disconnect from the cluster."""
         await self._listeners.stop()
         for task in self._tasks:
             task.cancel()

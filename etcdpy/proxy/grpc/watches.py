@@ -1,11 +1,11 @@
-"""Joins watches of the same range, so that the cluster has one watch for any number of clients.
+"""Coalesces watches on the same range, so that one cluster watch serves any number of clients.
 
-Each new watch of a client first gets a watch of its own at the cluster, with the client's own token. So the
-cluster checks its permission and its start revision. As soon as another watch of the same range has not
-delivered more than this one, the client is moved there, and its own watch is cancelled.
+Each new client watch first gets its own cluster watch, created with the client's token, so that the cluster
+checks the permission and the start revision. Once this watch has caught up with another cluster watch on the
+same range, the client moves to that one and its own is cancelled.
 
-The same happens again whenever a client leaves the others: because it reads slowly, or because the joined
-watch has ended. It then continues with a new watch from the first revision that it has not received.
+A client leaves a shared watch if it reads too slowly or if the shared watch ends. It then starts over with
+its own cluster watch, from the first revision that it has not received.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ if TYPE_CHECKING:
     from etcdpy.proto import kv_pb2 as kv
     from etcdpy.proxy.grpc.namespace import Namespace
 
-    # First key and end of the range.
+    # A key range as (key, range_end).
     Range = tuple[bytes, bytes]
 
 
 class Watcher(Protocol):
-    """A watch of a client.
+    """The interface of a client's watch, as used by `JoinedWatches`.
 
     Attributes:
-        keys: the watched range, as the cluster knows it.
-        stream: the stream with the client's token.
-        next_revision: the first revision that the client has not received; 0 for the next one.
+        keys: the watched range, including the namespace prefix.
+        stream: the watch stream to the cluster that carries the client's token.
+        next_revision: the first revision that the client has not received; 0 to start from now.
     """
 
     keys: Range
@@ -43,21 +43,21 @@ class Watcher(Protocol):
     next_revision: int
 
     def created(self, header: pb.ResponseHeader) -> None:
-        """The cluster has created the watch."""
+        """Called when the cluster has created the watch."""
 
     def deliver(self, header: pb.ResponseHeader, events: EncodedEvents) -> bool:
-        """Send events to the client. Return False if it has to leave because it reads slowly."""
+        """Send events to the client. Return False if it is too slow to stay on the shared watch."""
         ...
 
     def progress(self, header: pb.ResponseHeader) -> None:
-        """Everything up to the revision in the header was delivered."""
+        """Called when all events up to the header's revision have been delivered."""
 
     def ended(self, error: EtcdError) -> None:
-        """The cluster has refused or ended the watch."""
+        """Called when the cluster has rejected or ended the watch."""
 
 
 class EncodedEvents:
-    """The events of one response of the cluster. They are encoded once, however many clients get them."""
+    """The events of one response from the cluster, encoded once and shared by all clients."""
 
     def __init__(self, events: list[kv.Event], namespace: Namespace) -> None:
         self._events = events
@@ -65,8 +65,7 @@ class EncodedEvents:
         self._encoded: dict[tuple[int, bool, frozenset[int]], list[bytes]] = {}
 
     def fields(self, from_revision: int, *, prev_kv: bool, unwanted: frozenset[int]) -> list[bytes]:
-        """Return the events from a revision on, without the `unwanted` types, as fields of a
-        WatchResponse."""
+        """Return events since `from_revision`, minus `unwanted` types, as encoded WatchResponse fields."""
         kind = (max(from_revision, self._events[0].kv.mod_revision), prev_kv, unwanted)
         found = self._encoded.get(kind)
         if found is None:
@@ -86,14 +85,13 @@ class EncodedEvents:
 
 
 class ClusterWatch:
-    """One watch at the cluster and the clients that receive its events.
+    """One watch on the cluster, and the client watches that receive its events.
 
     Attributes:
         keys: the watched range.
-        stream: carries the watch.
-        watchers: the clients.
-        next_revision: everything before this revision was delivered; 0 until the cluster has created the
-            watch.
+        stream: the watch stream that carries this watch.
+        watchers: the client watches, as an ordered set.
+        next_revision: the first revision not yet delivered; 0 until the cluster has created the watch.
     """
 
     def __init__(self, watches: JoinedWatches, first: Watcher) -> None:
@@ -103,7 +101,7 @@ class ClusterWatch:
         self.next_revision = 0
         self._watches = watches
         key, range_end = first.keys
-        # Clients that do not want the previous values or progress notifications do not receive them.
+        # Always request previous values and progress notifications; they are filtered per client.
         self._state = first.stream.add(
             pb.WatchCreateRequest(
                 key=key,
@@ -116,7 +114,7 @@ class ClusterWatch:
         )
 
     def cancel(self) -> None:
-        """Cancel the watch at the cluster."""
+        """Cancel the watch on the cluster."""
         self.stream.cancel(self._state)
 
     async def run(self) -> None:
@@ -158,10 +156,10 @@ class ClusterWatch:
 
 
 class JoinedWatches:
-    """All watches of the proxy.
+    """All watches of the proxy, coalesced by key range.
 
     Attributes:
-        coalesced_events: responses that the cluster did not have to send.
+        coalesced_events: the number of cluster responses saved by coalescing.
     """
 
     def __init__(self, namespace: Namespace) -> None:
@@ -173,11 +171,11 @@ class JoinedWatches:
 
     @property
     def coalesced_watchers(self) -> int:
-        """The number of watches that the cluster does not have."""
+        """The number of cluster watches saved by coalescing."""
         return len(self._by_watcher) - sum(map(len, self._by_range.values()))
 
     def add(self, watcher: Watcher) -> None:
-        """Start to deliver events from the watcher's next revision."""
+        """Start delivering events to a watcher, from its `next_revision`."""
         watch = ClusterWatch(self, watcher)
         self._by_range.setdefault(watcher.keys, {})[watch] = None
         self._by_watcher[watcher] = watch
@@ -186,7 +184,7 @@ class JoinedWatches:
         task.add_done_callback(self._tasks.discard)
 
     def remove(self, watcher: Watcher) -> None:
-        """Deliver nothing more to a watcher."""
+        """Stop delivering events to a watcher."""
         watch = self._by_watcher.pop(watcher, None)
         if watch is not None:
             del watch.watchers[watcher]
@@ -194,8 +192,10 @@ class JoinedWatches:
                 self._forget(watch)
 
     def join(self, watch: ClusterWatch) -> bool:
-        """Move the clients of a watch to another one of the same range, if there is one that has not
-        delivered more. Return whether there is one."""
+        """Merge `watch` into another cluster watch on the same range that is not ahead of it.
+
+        Return whether such a watch was found.
+        """
         if not watch.next_revision:
             return False
         for other in self._by_range[watch.keys]:
@@ -207,7 +207,10 @@ class JoinedWatches:
         return False
 
     def ended(self, watch: ClusterWatch, error: EtcdError) -> None:
-        """Handle the end of a watch. If it had several clients, the reason may concern only one of them."""
+        """Handle the end of a cluster watch.
+
+        If the watch was shared, each client retries on its own, because the error may apply to only one.
+        """
         self._forget(watch)
         watchers, watch.watchers = watch.watchers, {}
         for watcher in watchers:
@@ -218,12 +221,12 @@ class JoinedWatches:
                 self.add(watcher)
 
     def request_progress(self, watchers: Iterable[Watcher]) -> None:
-        """Let the cluster report how far the watches are."""
+        """Request a progress notification from the cluster for the given watchers."""
         for stream in {self._by_watcher[one].stream for one in watchers if one in self._by_watcher}:
             stream.request_progress()
 
     def _forget(self, watch: ClusterWatch) -> None:
-        """Cancel a watch at the cluster."""
+        """Unregister a cluster watch and cancel it."""
         watches = self._by_range[watch.keys]
         del watches[watch]
         if not watches:
