@@ -294,6 +294,11 @@ class RawNode:
         """Whether a snapshot of the leader has replaced the log, and `advance` has not reported it yet."""
         return self._core.log.pending_snapshot is not None
 
+    @property
+    def has_compacted_entries(self) -> bool:
+        """Whether lagging followers are sent compacted entries before they are sent a snapshot."""
+        return self._core.config.has_compacted_entries
+
     def create_snapshot(self, index: int, conf_state: ConfState, data: bytes = b"") -> Snapshot:
         """Register a snapshot of the state up to `index`. Followers that need compacted entries get it."""
         core = self._core

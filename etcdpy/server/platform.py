@@ -43,6 +43,9 @@ class Limits:
     # are then not served from the write-ahead log.
     catch_up_snapshot_count_min: int = 10_000
     catch_up_entries_min: int = 5_000
+    # Applied entries leave the log in memory after one to two such periods, unless that log is small.
+    log_age_s: float = 60.0
+    aging_log_bytes_min: int = MIB // 4
     # The waiting times of self-maintenance are multiplied by this.
     maintenance_time_scale: float = 1.0
 

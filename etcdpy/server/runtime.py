@@ -102,7 +102,7 @@ class Runtime:
         corruption = CorruptionMonitor(member, calls, self.hashing)
         space = Space(member, self.storage, calls, platform)
         member.background = BackgroundTasks(
-            member, self.storage, disk, platform.loop, calls, corruption, space, self._force_flag
+            member, self.storage, disk, platform, calls, corruption, space, self._force_flag
         )
         self.api = MemberApi(
             member,

@@ -26,6 +26,35 @@ def test_a_follower_gets_a_snapshot_only_if_its_entries_were_removed(max_wals, g
     assert (follower.member.state is not state) == gets_snapshot
 
 
+def test_old_entries_leave_the_memory_of_members_that_write_little():
+    cluster = ThreeMembers(snapshot_count=10_000, max_wals=0)
+    leader = cluster.elect()
+    for number in range(20):
+        cluster.propose(leader, "put", pb.PutRequest(key=b"%d" % number, value=bytes(200)))
+    written = leader.node.last_index
+    cluster.run_for(1)
+    assert all(one.node.first_index > written for one in cluster.processes)
+
+
+def test_a_leader_keeps_old_entries_for_a_follower_and_its_successor_reads_them_from_disk():
+    cluster = ThreeMembers(snapshot_count=10_000, max_wals=0, pre_vote=True)
+    leader = cluster.elect()
+    follower, successor = cluster.others(leader)
+    cluster.run_for(1)
+    state = follower.member.state
+    cluster.disconnect(follower, leader, successor)
+    for number in range(20):
+        cluster.propose(leader, "put", pb.PutRequest(key=b"%d" % number, value=bytes(200)))
+    cluster.run_for(1)
+    assert leader.node.first_index <= follower.node.last_index + 1 < successor.node.first_index
+
+    cluster.disconnect(leader, follower, successor)
+    cluster.run_until(lambda: successor.member.is_leader)
+    cluster.run_until(lambda: follower.member.applied_index == successor.member.applied_index)
+    assert follower.backend.digest == successor.backend.digest
+    assert follower.member.state is state
+
+
 def test_a_member_whose_attributes_arrive_in_a_snapshot_does_not_wait_for_their_entry():
     """A new member serves clients only when they are published."""
     cluster = ThreeMembers(rows_max=16, snapshot_count=20, max_wals=1, pre_vote=True)

@@ -10,8 +10,10 @@ from etcdpy.raft.tracker import ProgressState
 
 if TYPE_CHECKING:
     from etcdpy.backend import BackendError
+    from etcdpy.raft.messages import Snapshot as RaftSnapshot
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
     from etcdpy.server.member import Member
+    from etcdpy.server.platform import Limits
 
 # When the log in memory is larger, a raft snapshot is written and the older half of the log is removed.
 LOG_BYTES_MAX = 64 << 20
@@ -24,12 +26,30 @@ LOG_KEPT_AFTER_SNAPSHOT_S = 30.0
 class RaftSnapshots:
     """Decides when a member writes a raft snapshot, and how much of the log it keeps."""
 
-    def __init__(self, member: Member, storage: RaftStorage, disk: Disk) -> None:
+    def __init__(self, member: Member, storage: RaftStorage, disk: Disk, limits: Limits) -> None:
         self._member = member
         self._storage = storage
         self._disk = disk
         self._is_snapshotting = self._is_trimming = self._is_wanted_for_space = False
         self._snapshot_at_bytes = LOG_BYTES_MAX
+        self._limits = limits
+        self._evict_at, self._evict_to = 0.0, 0
+
+    def evict_old_entries(self, now: float) -> None:
+        """Remove entries from memory that were applied at least `Limits.log_age_s` ago.
+
+        Otherwise a member with few writes would grow for hours, until the next snapshot. A leader keeps the
+        entries that any follower lacks. A later leader reads them from its write-ahead log.
+        """
+        member, node = self._member, self._member.node
+        if now < self._evict_at or node.applied != member.applied_index or node.has_unsaved_snapshot:
+            return
+        end = min([self._evict_to, *(follower.match for follower in node.status().progress_by_id.values())])
+        self._evict_at, self._evict_to = now + self._limits.log_age_s, min(node.applied, node.saved_index)
+        is_large = node.log_bytes >= self._limits.aging_log_bytes_min
+        if is_large and end >= node.first_index and node.has_compacted_entries:
+            self._register_snapshot()
+            self._compact(end)
 
     def maybe_snapshot(self) -> None:
         """Start a snapshot if enough entries or bytes have been applied since the last one.
@@ -75,14 +95,14 @@ class RaftSnapshots:
     def _snapshot(self) -> None:
         """Flush the backend, then write a raft snapshot of the flushed state and truncate the log."""
         self._is_snapshotting, self._is_wanted_for_space = True, False
-        member = self._member
-        snapshot = member.node.create_snapshot(
-            member.applied_index,
-            member.node.conf_state,
-            member.state.extension.snapshot_data(),
-        )
-        encoded = Snapshot.FromString(raft_codec.encode_snapshot(snapshot))
-        member.state.backend.flush(lambda error: self._flushed(encoded, error))
+        encoded = Snapshot.FromString(raft_codec.encode_snapshot(self._register_snapshot()))
+        self._member.state.backend.flush(lambda error: self._flushed(encoded, error))
+
+    def _register_snapshot(self) -> RaftSnapshot:
+        """Give raft a snapshot of the applied state, without which it cannot compact. Nothing is saved."""
+        member, node = self._member, self._member.node
+        data = member.state.extension.snapshot_data()
+        return node.create_snapshot(member.applied_index, node.conf_state, data)
 
     def _flushed(self, snapshot: Snapshot, error: BackendError | None) -> None:
         if error is None:
@@ -124,9 +144,13 @@ class RaftSnapshots:
             by_size = min(covered, node.find_compaction_index(LOG_BYTES_MAX // 2))
             end = max(end, by_size if is_too_large else min(by_size, self._replicated_index()))
         if end >= node.first_index and (is_too_large or not self._is_log_needed()):
-            if member.background.observer is not None:
-                member.background.observer.log_compacting()
-            node.compact(end)
+            self._compact(end)
+
+    def _compact(self, end: int) -> None:
+        member = self._member
+        if member.background.observer is not None:
+            member.background.observer.log_compacting()
+        member.node.compact(end)
 
     def _replicated_index(self) -> int:
         """Return the index of the last entry that all connected followers have."""

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
     from etcdpy.server.force_flag import ForceFlag
     from etcdpy.server.member import Member
-    from etcdpy.server.platform import Timer
+    from etcdpy.server.platform import Platform
     from etcdpy.server.proposals import Result
     from etcdpy.server.space.space import Space
 
@@ -50,13 +50,14 @@ class BackgroundTasks:
         member: Member,
         storage: RaftStorage,
         disk: Disk,
-        timer: Timer,
+        platform: Platform,
         peers: PeerVersions,
         corruption: CorruptionMonitor,
         space: Space,
         force_flag: ForceFlag,
     ) -> None:
         self._member = member
+        timer = platform.loop
         self.call_later = timer.call_later
         self.publishing = Publishing(member)
         self.compactions = Compactions(member, timer)
@@ -68,7 +69,7 @@ class BackgroundTasks:
         self.observer: LogObserver | None = None
         self._leases = LeaseExpiry(member)
         self._versions = VersionMonitor(member, peers)
-        self._snapshots = RaftSnapshots(member, storage, disk)
+        self._snapshots = RaftSnapshots(member, storage, disk, platform.limits)
 
     def tick(self, now: float) -> None:
         """Run the periodic tasks. Called once in a heartbeat interval."""
@@ -86,6 +87,7 @@ class BackgroundTasks:
         self.watch_delivery.tick(now)
         member.state.quota.refresh()
         self.space.tick(now)
+        self._snapshots.evict_old_entries(now)
         if self.space.volumes.needs_log_trimmed:
             self._snapshots.trim_log()
         if self.observer is not None:

@@ -157,7 +157,11 @@ class Simulator:
         )
         if self.seed % 3:  # the other runs send more snapshots
             self.world.limits = replace(
-                self.world.limits, catch_up_snapshot_count_min=0, catch_up_entries_min=0
+                self.world.limits,
+                catch_up_snapshot_count_min=0,
+                catch_up_entries_min=0,
+                log_age_s=(0.2, 2.0, 60.0)[self.seed // 3 % 3],
+                aging_log_bytes_min=0,
             )
         self.world.delayed_share = rng.choice((0.0, 0.05, 0.3))
         self._fault_s = rng.choice((0.4, 1.5, 4.0))
