@@ -1,7 +1,8 @@
-"""The size of a database's memory map when the address space is limited (`ulimit -v`).
+"""Choose the size of a database's memory map when the address space is limited (`ulimit -v`).
 
-A map cannot grow while it is read, so its size limits the file. A defragmentation or a received snapshot
-needs a second map, and the rest of the process needs address space too. Each of the three gets a third.
+A map cannot grow while it has readers, so its size limits the file. A defragmentation or a received snapshot
+needs a second map, and the rest of the process needs address space too. The two maps and the process get a
+third each.
 """
 
 from pathlib import Path
@@ -11,9 +12,9 @@ from etcdpy.backend.errors import BackendError
 from etcdpy.memory import address_limit_bytes, address_used_bytes
 
 MIB: Final = 1 << 20
-# The interpreter, its libraries, and the stacks of its threads.
+# Address space reserved for the interpreter, its libraries and its thread stacks.
 PROGRAM_BYTES: Final = 384 * MIB
-# What a new map must leave free, so that threads can still start.
+# Address space that a new map must leave free, so that threads can still start.
 FREE_BYTES_MIN: Final = 128 * MIB
 GROWTH_BYTES_MIN: Final = 32 * MIB
 
@@ -22,7 +23,7 @@ def fit_map(path: Path, map_bytes: int) -> int:
     """Return the size for a map of this file: `map_bytes`, or less if the address space is limited.
 
     Raises:
-        BackendError: the limit leaves no room for the file.
+        BackendError: the file does not fit within the limit.
     """
     limit = address_limit_bytes()
     if limit is None:
@@ -35,6 +36,6 @@ def fit_map(path: Path, map_bytes: int) -> int:
             f"cannot map {path}: the limit of address space is {limit // MIB} MiB, which is at least "
             f"{(needed - available) // MIB + 1} MiB too little. Raise it (ulimit -v, or LimitAS of systemd)"
         )
-    # A file that has outgrown its third can still grow, at the cost of the second map.
+    # A file that exceeds a third of the limit may still grow, using the space meant for the second map.
     wanted = max((limit - PROGRAM_BYTES) // 3, needed + file_bytes // 2)
     return min(map_bytes, min(wanted, available) // MIB * MIB)

@@ -1,15 +1,15 @@
 """`Backend`, the member's database: ordered buckets of bytes, with writes that are flushed in batches.
 
-`Layers` has the reads and writes. `flush` freezes the open batch. When its transaction is on disk, the event
-loop thread drops the frozen batch and renews its read transaction in one step, so no read sees a write twice
-or misses it.
+The base class `Layers` implements reads and writes. `flush` freezes the open batch. Once that batch is on
+disk, the event loop thread drops it and renews its read transaction in one step, so no read misses a write or
+sees it twice.
 
-The write-ahead log makes writes durable, not the backend. `set_consistent` sets the last raft entry whose
-effects are in the open batch. A flush writes this index in the same transaction, and after a restart the
-later entries are applied again.
+Durability comes from the write-ahead log, not from the backend. `set_consistent` records the last Raft entry
+whose effects are in the open batch. A flush writes that index in the same transaction, and after a restart
+the later entries are applied again.
 
-So a flush that finds the volume full need not end a member. With `waits_for_room` its batch stays frozen,
-reads go on, and `retry_flush` writes it later.
+A flush that hits a full disk therefore does not have to stop the member. With `waits_for_room`, its batch
+stays frozen, reads continue, and `retry_flush` writes it later.
 """
 
 from collections.abc import Callable
@@ -50,9 +50,9 @@ from etcdpy.backend.metrics import BackendMetrics
 from etcdpy.backend.reader import Reader
 from etcdpy.backend.volume import Spare
 
-# A write to a random key of a large store costs one or two pages, and fewer in a larger batch. Therefore the
-# committer pauses after each batch, for this multiple of the time that the batch took. The pause is limited,
-# because after a crash more of the log has to be applied again.
+# A write to a random key in a large store dirties one or two pages; larger batches dirty fewer per write. So
+# the committer pauses after each batch for this multiple of the batch's write time. The pause is capped,
+# because a longer one means more of the log to replay after a crash.
 PAUSE_RATIO: Final = 4
 PAUSE_S_MAX: Final = 0.25
 OPERATIONS_MAX: Final = 100_000
@@ -61,15 +61,15 @@ CallSoon = Callable[[Callable[[], None]], object]
 
 
 class Backend(Layers):
-    """The database of one member: opens and closes the file, and flushes the batches to it.
+    """The database of one member. Opens and closes the file, and flushes batches to it.
 
     Attributes:
-        database: the current file. Only this package uses it.
-        size_bytes: size of the file. Like the other sizes, it does not include unflushed changes.
-        quota_bytes: the size that counts towards the quota (see `Tally`). Only a defragmentation lowers it.
-        live_bytes: the part of `quota_bytes` that has data, including the history that is not compacted.
-        waits_for_room: whether a flush in the committer thread waits if the volume is full, or fails.
-        lack_of_room: set from such a flush until its batch is written.
+        database: the current file. Internal to this package.
+        size_bytes: size of the file. Like the other sizes, it excludes unflushed changes.
+        quota_bytes: the size that counts toward the quota (see `Tally`). Only a defragmentation lowers it.
+        live_bytes: the part of `quota_bytes` that holds data, including uncompacted history.
+        waits_for_room: whether a background flush waits for free space on a full disk instead of failing.
+        lack_of_room: the error of a flush that is waiting for free space, or None.
     """
 
     def __init__(
@@ -92,7 +92,7 @@ class Backend(Layers):
         self.batch_operations_max = batch_operations_max
         self._on_failure = on_failure
         self.failure: BackendError | None = None
-        """Why nothing can be written any more, None if there was no error."""
+        """The error that has stopped all writes, or None."""
         self._closed = False
         self._flushing = False
         self._flush_job: Job | None = None
@@ -101,13 +101,13 @@ class Backend(Layers):
         self._waiting: list[Done] = []
         self.waits_for_room = False
         self.lack_of_room: VolumeFull | None = None
-        self._postponed: Done | None = None  # the callback of the flush that waits for `retry_flush`
-        self._impatient: list[Done] = []  # see `flush_unless_full`
+        self._postponed: Done | None = None  # callback of the flush that waits for `retry_flush`
+        self._impatient: list[Done] = []  # callbacks passed to `flush_unless_full`
         self._flushed_at = 0.0
         self._pause_s = 0.0
         self._frozen_batches = 0
         self.flushed_batches = 0
-        """Number of batches on disk."""
+        """Number of batches flushed so far."""
         self._observer: Callable[[Database], None] | None = None
         self._read_sizes()
         try:
@@ -133,14 +133,14 @@ class Backend(Layers):
         on_failure: Callable[[BackendError], None] = ignore,
         metrics: BackendMetrics | None = None,
     ) -> Self:
-        """Open or create the file.
+        """Open or create the database file.
 
         Args:
-            sync: whether flushes are synced. Filling a new file is much faster without, and with one `sync`
-                at the end. A crash before that leaves no usable database.
-            call_soon: runs a callback on the event loop thread. Without it there is no committer thread, and
-                `flush` writes at once.
-            on_failure: called when nothing can be written any more.
+            sync: whether each flush is fsynced. A new file fills much faster with False and one call of
+                `sync` at the end, but a crash before that call leaves an unusable database.
+            call_soon: schedules a callback on the event loop thread. Without it there is no committer thread,
+                and `flush` is synchronous.
+            on_failure: called when an error stops all writes.
         """
         with explained(path):
             return cls(
@@ -155,10 +155,10 @@ class Backend(Layers):
             )
 
     def close(self) -> None:
-        """Write the pending changes and close the file. They are not written after a failure or a full disk.
+        """Flush pending changes and close the file. The flush is skipped after a failure or on a full disk.
 
         Raises:
-            BackendError: the flush has failed. The file is closed all the same.
+            BackendError: the flush failed. The file is closed anyway.
         """
         if self._closed:
             return
@@ -181,14 +181,14 @@ class Backend(Layers):
         self._close_database()
 
     def retire(self) -> None:
-        """End all flushes and defragmentations with an error, because another database replaces the file.
+        """Fail all flushes and defragmentations, because another database is replacing this one.
 
-        Open views can be read until `abandon`.
+        Open views stay readable until `abandon`.
         """
         if self.failure is None:
             self.failure = BackendClosed(f"{self.path} was closed or replaced")
         self._defragmenter.cancel()
-        self.retry_flush()  # only reports the failure
+        self.retry_flush()  # writes nothing; only passes the failure to the waiting callback
 
     def stop_writing(self) -> None:
         """Prevent further flushes, because the latest changes may be inconsistent after an error."""
@@ -196,7 +196,7 @@ class Backend(Layers):
             self.failure = BackendError("the member has failed, so its latest changes are not written")
 
     def explain(self, error: Exception) -> BackendError | None:
-        """Translate an exception of a read. Return None if it did not come from the database."""
+        """Convert an LMDB exception from a read to a `BackendError`. Return None for other exceptions."""
         return translate(error, self.path) if isinstance(error, lmdb.Error) else None
 
     def _close_database(self) -> None:
@@ -206,7 +206,7 @@ class Backend(Layers):
     # ---- batches
 
     def set_consistent(self, index: int, term: int) -> None:
-        """Note that the open batch has the effects of all raft entries up to `index`."""
+        """Record that the open batch includes the effects of all Raft entries up to `index`."""
         self.consistent_index = index
         self.consistent_term = term
 
@@ -217,12 +217,12 @@ class Backend(Layers):
     def should_flush(self, now: float) -> bool:
         """Whether a flush is due: after enough operations, or after the interval if anything has changed.
 
-        If it is, the caller has to flush now, because the interval starts again. If the disk is slow, the
-        pauses are longer and the batches larger.
+        If the result is True, the caller must flush now, because this call restarts the interval. A slow disk
+        leads to longer pauses and larger batches.
         """
         if self._flushing or self.failure is not None:
             return False
-        operations = self._open.shelved  # `operations`, without a call
+        operations = self._open.shelved  # inlines `Batch.operations`
         for values in self._open_values:
             operations += len(values)
         since = now - self._flushed_at
@@ -235,10 +235,11 @@ class Backend(Layers):
         return operations > 0 or self.consistent_index != self._flushed_index
 
     def flush(self, done: Done = ignore) -> None:
-        """Write everything so far in the committer thread.
+        """Write all pending changes in the committer thread.
 
-        `done(error)` is called once: with None when everything is on disk, or with the error if the write has
-        failed or the backend was closed or replaced before. During a flush, the next one starts when it ends.
+        `done(error)` is called exactly once: with None when everything is on disk, or with an error if the
+        write failed or the backend was closed or replaced. If a flush is in progress, this one starts after
+        it.
         """
         if self.failure is not None:
             done(self.failure)
@@ -265,7 +266,7 @@ class Backend(Layers):
         self.flush(flushed)
 
     def flush_before_staging(self, done: Done) -> None:
-        """Empty the open batch: by a flush, or on a full volume by adding it to the batch that waits."""
+        """Empty the open batch by flushing it or, on a full disk, by merging it into the frozen batch."""
 
         def flushed(error: BackendError | None) -> None:
             if error is not None and error is self.lack_of_room:
@@ -279,13 +280,13 @@ class Backend(Layers):
         self.flush_unless_full(flushed)
 
     def retry_flush(self) -> None:
-        """Repeat the flush that has found the disk full. Does nothing while an attempt is running."""
+        """Retry the flush that hit a full disk. Do nothing if an attempt is in progress."""
         done, self._postponed = self._postponed, None
         if done is not None:
             self._submit_frozen(done)
 
     def stop_waiting(self) -> None:
-        """Mark the backend as failed if a flush waits for disk space. Does nothing while it is retried."""
+        """Fail the backend if a flush is waiting for disk space. Do nothing during a retry."""
         if self._postponed is not None and self._flush_job is not None:
             self.fail(self._flush_job.error or BackendError("the database cannot be written"))
 
@@ -298,7 +299,7 @@ class Backend(Layers):
         )
 
     def _try_flush(self) -> BackendError | None:
-        """Write everything before returning, and return the error if that fails."""
+        """Flush synchronously. Return the error instead of raising it."""
         try:
             self.flush_sync()
         except BackendError as error:
@@ -326,9 +327,9 @@ class Backend(Layers):
         return write
 
     def _make_room(self, copy: Copy | None) -> bool:
-        """Delete a file that is not needed, because the disk is full. Return False if there is none.
+        """Free space on a full disk by deleting an expendable file. Return False if there is none.
 
-        The first call removes the unfinished copy of a defragmentation, and the next one the spare file.
+        The unfinished copy of a defragmentation is deleted first, and the spare file on the next call.
         """
         if copy is None or not copy.can_be_discarded:
             return self._spare.release()
@@ -336,14 +337,14 @@ class Backend(Layers):
         return True
 
     def flush_sync(self) -> None:
-        """Write everything before returning. For shutdown, tools and tests."""
+        """Flush all pending changes synchronously. For shutdown, tools and tests."""
         if self.failure is not None:
             raise self.failure
         if self._committer is not None:
             self._committer.drain()
         if self._flushing:
-            # The thread has written the frozen batch and reports that through the event loop, which may no
-            # longer run. So the batch is finished here. A later report then only calls the callbacks.
+            # The committer has written the frozen batch, but reports that through the event loop, which may
+            # have stopped. Finish the flush here. If the report still arrives, it only runs the callbacks.
             assert self._flush_job is not None, "only the committer leaves a flush unfinished"
             error = self._flush_job.error
             self._finish_flush(error)
@@ -358,12 +359,12 @@ class Backend(Layers):
         self._finish_flush(None)
 
     def flush_in_parts(self, *, kept: Bucket | None = None) -> None:
-        """Like `flush_sync`, but not atomic, and with memory that does not depend on the size of the file.
+        """Like `flush_sync`, but not atomic, and with memory use that does not depend on the file size.
 
-        Only for a temporary database, which nobody reads after a crash or after a BackendError from here.
+        Use this only for a temporary database that is discarded after a crash or a BackendError.
 
         Args:
-            kept: a bucket whose changes wait for a later flush.
+            kept: a bucket whose changes are held back for a later flush.
         """
         assert self._committer is None, "only the committer thread may write"
         if self.failure is not None:
@@ -372,7 +373,7 @@ class Backend(Layers):
         if kept is not None:
             self._open.exchange(self._frozen, kept)
             self._use_batches()
-        self._reader.close()  # so that each part can reuse the pages that the earlier ones have freed
+        self._reader.close()  # lets each transaction reuse the pages that earlier ones freed
         try:
             write_in_parts(self.database, self._frozen)
         except BackendError as failure:
@@ -381,7 +382,7 @@ class Backend(Layers):
         self._finish_flush(None)
 
     def append(self, bucket: int, rows: list[Row]) -> None:
-        """Write sorted rows at once and without a batch, to fill a new file. Raises BackendError."""
+        """Write sorted rows directly, bypassing the batch, to fill a new file. Raises BackendError."""
         assert self._committer is None, "only the committer thread may write"
         assert not self._open_values[bucket], f"bucket {bucket} has unflushed changes"
         if not rows:
@@ -415,7 +416,7 @@ class Backend(Layers):
             raise translate(error, self.path) from error
 
     def _freeze(self) -> None:
-        """Make the open batch the frozen one, which is written next, and start a new one."""
+        """Freeze the open batch for writing, and start a new open batch."""
         assert not self._flushing, "one batch is written at a time"
         self._frozen = self._open
         self._open = Batch()
@@ -425,7 +426,7 @@ class Backend(Layers):
         self._frozen_batches += 1
 
     def _flushed(self, batch: Batch, done: Done, error: BackendError | None) -> None:
-        """Finish a flush that the committer reports, call `done`, and start the next flush if requested."""
+        """Handle the committer's result: finish the flush, call `done`, and start any queued flush."""
         error = self.failure or error
         if batch is self._frozen and self._flushing:
             if self.waits_for_room and self.failure is None and isinstance(error, VolumeFull):
@@ -438,7 +439,7 @@ class Backend(Layers):
             self.flush(lambda failure: call_all(waiting, failure))
 
     def _postpone(self, done: Done) -> None:
-        """Leave the flush unfinished until `retry_flush`."""
+        """Suspend a flush that hit a full disk until `retry_flush` is called."""
         self._postponed = done
         self.lack_of_room = VolumeFull(
             f"{self.path.parent}: no space for the database. Its latest changes are safe in the log, "
@@ -448,7 +449,7 @@ class Backend(Layers):
         call_all(impatient, self.lack_of_room)
 
     def _finish_flush(self, error: BackendError | None) -> None:
-        """Continue with the new state of the database. After an error, nothing can be written any more."""
+        """Drop the flushed batch and renew the reader. On an error, fail the backend instead."""
         self._flushing = False
         self.lack_of_room = None
         if error is not None:
@@ -463,7 +464,7 @@ class Backend(Layers):
         self._renew_reader()
 
     def fail(self, error: BackendError) -> None:
-        """Note that nothing can be written any more."""
+        """Mark the backend as failed, which stops all further writes."""
         if self.failure is None:
             self.failure = error
             self._on_failure(error)
@@ -471,29 +472,29 @@ class Backend(Layers):
     # ---- defragmentation
 
     def defragment(self, done: Done) -> None:
-        """Copy all rows in order into a new file with full pages, and continue with that file.
+        """Copy all rows in order into a new, densely packed file, and switch to that file.
 
         Reads and writes continue meanwhile (see `Copy`). `done(error)` is called on the event loop thread.
-        Open views keep the old file until they are closed.
+        Open views keep the old file open until they are closed.
         """
         self._defragmenter.add(self, done)
 
     @property
     def is_defragmenting(self) -> bool:
-        """Whether a copy, or the file that it has replaced, occupies space."""
+        """Whether a defragmentation is using extra disk space, for its copy or for the old file."""
         return self._defragmenter.is_busy
 
     def keep_free(self, size_bytes: int) -> None:
-        """Let defragmentations fail before they leave less than this on the volume."""
+        """Make a defragmentation fail if it would leave less than `size_bytes` free on the volume."""
         self._defragmenter.keep_free(size_bytes)
 
     def switch_to(self, database: Database) -> None:
-        """Use the copy from now on. It has all rows of the old file, and the writes in progress."""
+        """Switch to the defragmented copy, which has all rows of the old file and any flush in progress."""
         old, self.database = self.database, database
         self._renew_reader()
         if self._committer is None:
             old.retire()
-        else:  # the thread may still be writing to it, and unmapping a large file takes long
+        else:  # the committer may still be writing to the old file, and unmapping a large file is slow
             self._committer.submit(old.retire, ignore)
 
     # ---- size and views
@@ -519,7 +520,7 @@ class Backend(Layers):
         )
 
     def keep_spare(self) -> None:
-        """Occupy a little space, which a flush can use if another program fills the volume."""
+        """Reserve a little disk space that a flush can use if another program fills the volume."""
         self._spare.take()
 
     @property
@@ -528,9 +529,9 @@ class Backend(Layers):
         return self.database.open_readers
 
     def view(self) -> Reader:
-        """Open a consistent view of what is on disk.
+        """Open a consistent view of the flushed data.
 
-        Flush first if it needs the latest writes. Close it after use.
+        Flush first if the view must include the latest writes. Close the view after use.
         """
         return self.database.view()
 
@@ -540,7 +541,7 @@ class Backend(Layers):
         observer(self.database)
 
     def _renew_reader(self) -> None:
-        """Continue with the newest state of the file."""
+        """Start a new read transaction on the latest state of the file, and update the sizes."""
         self._reader.close()
         self._read_from(self.database)
         self._read_sizes()

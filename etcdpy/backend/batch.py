@@ -1,9 +1,11 @@
-"""Batch of writes that are not in LMDB yet.
+"""A batch of writes that are not in LMDB yet.
 
-For each bucket, a batch has a dict from key to value, with `None` for a deleted key. Puts and gets only use
-the dict. The first scan after new keys sorts these; they are the last ones of the dict, which keeps the order
-of insertion. The sorted keys are kept in blocks, so that a new key costs the same in a batch of any size.
-The steps of a large entry move their changes to `Shelves`.
+For each bucket, a batch has a dict from key to value, with `None` for a deleted key. Puts and gets use only
+the dict. Keys are sorted lazily, by the first scan after they were added; dicts keep insertion order, so the
+unsorted keys are the last ones. The sorted keys are kept in blocks, so that the cost of adding a key does not
+grow with the batch.
+
+When a large entry is applied in steps, its changes are moved to `Shelves` after each step.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -14,20 +16,20 @@ from typing import Final
 from etcdpy.backend.buckets import CONSISTENT_INDEX, TERM, Bucket
 from etcdpy.backend.shelves import MISSING, SHELF_KEYS_MAX, Changes, Shelves, between
 
-# Up to this many new keys of a block, inserting one by one is faster than sorting it again.
+# For up to this many new keys in a block, inserting them one by one is faster than re-sorting the block.
 INSERT_KEYS_MAX: Final = 32
 BLOCK_KEYS_MAX: Final = 2048
 UNSHELVED_KEYS_MAX: Final = 4096
-# Freeing so many changes takes about a millisecond.
+# Number of changes freed per step, which takes about a millisecond.
 DISCARD_KEYS: Final = 8192
 
 
 class Overlay:
-    """Changes of one bucket.
+    """The unflushed changes of one bucket.
 
     Attributes:
-        values: the changes that are not shelved. They are newer than the others.
-        shelved: the number of changes that were shelved.
+        values: the most recent changes, which override those in `Shelves`.
+        shelved: the number of changes that were moved to `Shelves`.
     """
 
     __slots__ = ("_blocks", "_shelves", "_sorted", "_starts", "shelved", "values")
@@ -37,7 +39,7 @@ class Overlay:
         self.shelved = 0
         self._shelves: Shelves | None = None
         self._blocks: list[list[bytes]] = [[]]
-        self._starts: list[bytes] = []  # the first key of each block but the first
+        self._starts: list[bytes] = []  # the first key of each block after block 0
         self._sorted = 0
 
     def __len__(self) -> int:
@@ -49,7 +51,7 @@ class Overlay:
         return self._shelves.get(key) if value is MISSING and self._shelves is not None else value
 
     def parts(self) -> list[Changes]:
-        """Return all changes. A later part overrides an earlier one."""
+        """Return all changes as a list of dicts. Later dicts override earlier ones."""
         shelved = [] if self._shelves is None else self._shelves.parts
         return [*shelved, self.values] if self.values else shelved
 
@@ -62,7 +64,7 @@ class Overlay:
         return sorted(dict.fromkeys(shelved + recent))[: limit or None] if recent else shelved
 
     def shelve(self) -> None:
-        """Move the changes to the shelves if they are many. No other thread may be reading them."""
+        """Move the changes to `Shelves` if there are many. No other thread may be reading them."""
         if len(self.values) > UNSHELVED_KEYS_MAX:
             if self._shelves is None:
                 self._shelves = Shelves()
@@ -97,7 +99,7 @@ class Overlay:
             low = high
 
     def discard(self) -> None:
-        """Free the changes in parts, between which other threads can run."""
+        """Free the changes in small steps, yielding to other threads in between."""
         while self._shelves is not None and self._shelves.parts:
             del self._shelves.parts[-DISCARD_KEYS // SHELF_KEYS_MAX :]
             sleep(0)
@@ -133,7 +135,7 @@ class Batch:
 
     def __init__(self) -> None:
         self.overlays = [Overlay() for _ in Bucket]
-        # The dicts of the overlays, for look-ups without one more attribute.
+        # The overlays' dicts, cached to save an attribute access per lookup.
         self.values = [overlay.values for overlay in self.overlays]
         self.consistent_index = 0
         self.consistent_term = 0
@@ -174,7 +176,7 @@ class Batch:
             overlay.discard()
 
     def seal(self, index: int, term: int) -> None:
-        """Add the index and term of the last raft entry whose effects are in the batch."""
+        """Record the index and term of the last Raft entry whose effects are in the batch."""
         self.consistent_index = index
         self.consistent_term = term
         meta = self.values[Bucket.META]

@@ -1,7 +1,7 @@
 """Buckets of the database: etcd's own, and those that only etcdpy has.
 
-A bucket is a small int, which is used as an index into lists. Its name is that of the LMDB database. For
-etcd's buckets it is also the name in snapshot files and hashes.
+A bucket is a small int that serves as a list index. Each bucket is a named LMDB database. etcd's buckets have
+the same names in snapshot files and hashes.
 """
 
 from enum import IntEnum
@@ -22,7 +22,7 @@ class Bucket(IntEnum):
     AUTH_USERS = 8
     AUTH_ROLES = 9
     INDEX = 10
-    HISTORY = 11  # replaced by LINKS, and empty since
+    HISTORY = 11  # unused: replaced by LINKS
     ATTACHMENTS = 12
     COUNTS = 13
     V2 = 14
@@ -50,13 +50,13 @@ NAMES: Final[dict[Bucket, bytes]] = {
     Bucket.IDENTITY: b"identity",
 }
 
-# Buckets in snapshots and hashes, in order of their names. The others can be rebuilt from KEY, except V2,
-# which is transferred as JSON.
+# The buckets included in snapshots and hashes, sorted by name. The other buckets can be rebuilt from KEY,
+# except V2, which is transferred as JSON.
 ETCD_BUCKETS: Final[tuple[Bucket, ...]] = tuple(
     sorted((bucket for bucket in Bucket if bucket < Bucket.INDEX), key=lambda bucket: NAMES[bucket])
 )
 
-# Parts of keys that are too long for LMDB (see `long_keys`). This is not a bucket.
+# The LMDB database for the tails of keys that are too long for LMDB (see `long_keys`). It is not a bucket.
 TAILS_NAME: Final = b"tails"
 
 CONSISTENT_INDEX: Final = b"consistent_index"

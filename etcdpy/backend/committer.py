@@ -1,12 +1,11 @@
-"""Write batches to LMDB, in a committer thread.
+"""Write batches to LMDB in a committer thread.
 
-One batch is one synced write transaction, with the consistent index. So after a crash the database is at the
-end of a batch, never inside one. Keys are written in order, so that neighbours share the pages that
-copy-on-write has to copy. New revisions are appended after the last key of KEY, which fills its pages
-completely.
+Each batch is one fsynced write transaction that includes the consistent index, so a crash never leaves a
+partial batch. Keys are written in order, so that adjacent keys share the pages that LMDB copies on write. New
+revisions are appended at the end of the KEY bucket, which fills its pages completely.
 
 An LMDB write transaction belongs to one thread. py-lmdb releases the interpreter lock during every call into
-LMDB, so copies of pages and the sync run in parallel to the event loop.
+LMDB, so page copies and the fsync run in parallel with the event loop.
 """
 
 from collections.abc import Callable, Iterable
@@ -29,13 +28,13 @@ if TYPE_CHECKING:
     from etcdpy.backend.metrics import BackendMetrics
 
 SORT_RUN_KEYS: Final = 1000
-# Compiled code releases the interpreter lock only in calls of LMDB. So a large batch is sorted and written in
-# parts, each of which takes some milliseconds.
+# Compiled code releases the interpreter lock only while calling LMDB, so a large batch is sorted and written
+# in parts of this many keys. Each part takes a few milliseconds.
 PART_KEYS: Final = 16_384
-# A call of LMDB for one key is too short for the event loop to wake up and take the lock. So the writer
-# pauses after each part of a large entry.
+# The writer sleeps this long after each part of a large entry. A single-key LMDB call is too short for the
+# event loop to wake up and take the interpreter lock.
 HANDOVER_S: Final = 0.000_05
-# The keys of one transaction of `write_in_parts`. If each changes another page, LMDB needs 4 MiB for them.
+# Keys per transaction in `write_in_parts`. If each key dirties a different page, LMDB needs 4 MiB of memory.
 TRANSACTION_KEYS: Final = 1024
 
 
@@ -43,8 +42,8 @@ def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics")
     """Write a batch completely or not at all, in one synced transaction."""
     started = perf_counter()
     if not database.path.exists():
-        # Writes to the removed file would be lost at the next start, and the log before them may be removed
-        # by then.
+        # Writes to a deleted file would be lost on restart, and by then the WAL entries needed to redo them
+        # may have been purged.
         raise damaged(database.path, "it was removed while the member was running")
     tally = database.tally.copy()
     try:
@@ -67,10 +66,10 @@ def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics")
 
 
 def write_in_parts(database: "Database", batch: "Batch") -> None:
-    """Write a batch in many small transactions. An error or a crash leaves a part of it.
+    """Write a batch in many small transactions. An error or a crash leaves it partially written.
 
-    LMDB keeps a copy of each changed page until its transaction ends, and in a large database nearly every
-    key of a batch is on another page. The keys are still written in order, so a page is copied about once.
+    LMDB keeps every dirty page in memory until its transaction ends, and in a large database nearly every key
+    of a batch is on a different page. The keys are still written in order, so each page is copied about once.
     """
     for bucket in Bucket:
         for values in batch.overlays[bucket].parts():
@@ -100,7 +99,7 @@ def _write_changes(
     keys: list[bytes],
     tally: Tally,
 ) -> None:
-    """Write the changes of these sorted keys, in the way that their bucket needs."""
+    """Write the changes to the given sorted keys. Changes to the KEY bucket also update the tally."""
     if bucket is Bucket.KEY:
         _write_records(txn, database, values, keys, tally)
     else:
@@ -110,7 +109,7 @@ def _write_changes(
 def _write_records(
     txn: Any, database: "Database", values: dict[bytes, bytes | None], keys: list[bytes], tally: Tally
 ) -> None:
-    """Write changes of KEY like `_write_keys`, and count them. A record is never overwritten."""
+    """Write changes to the KEY bucket and update the tally. Existing records are never overwritten."""
     db, removed_bytes = database.buckets[Bucket.KEY], 0
     rows: list[tuple[bytes, bytes]] = []
     for key in keys:
@@ -152,7 +151,7 @@ def _write_keys(
 
 
 def put_rows(txn: lmdb.Transaction, db: Any, rows: list[tuple[bytes, bytes]]) -> None:
-    """Write sorted rows. If they are after all existing rows, they fill the pages completely."""
+    """Write sorted rows. If they all sort after the existing rows, append them, which packs pages fully."""
     with txn.cursor(db) as cursor:
         ascending = not cursor.last() or rows[0][0] > bytes(cursor.key())
         consumed, added = cursor.putmulti(rows, append=ascending)
@@ -162,8 +161,8 @@ def put_rows(txn: lmdb.Transaction, db: Any, rows: list[tuple[bytes, bytes]]) ->
 def sort_keys(keys: Iterable[bytes]) -> list[bytes]:
     """Sort keys without holding the interpreter lock for long.
 
-    Sorting ten thousand keys in random order blocks all threads for ten milliseconds. After sorting runs of a
-    thousand, the last call only has to merge them.
+    Sorting ten thousand random keys in one call blocks all threads for ten milliseconds. This function sorts
+    runs of a thousand keys first, so that the final sort only has to merge them.
     """
     iterator = iter(keys)
     runs: list[bytes] = []
@@ -178,7 +177,7 @@ Done = Callable[[BackendError | None], None]
 
 
 def ignore(_error: BackendError | None) -> None:
-    """Default callback: does nothing, because the next flush fails with the same error."""
+    """Ignore the result of a flush. This is safe because the next flush fails with the same error."""
 
 
 def call_all(callbacks: list[Done], error: BackendError | None) -> None:
@@ -188,7 +187,7 @@ def call_all(callbacks: list[Done], error: BackendError | None) -> None:
 
 
 class Job:
-    """Work for the committer thread, and its error."""
+    """A task for the committer thread, with its completion callback and its error, if any."""
 
     __slots__ = ("done", "error", "run")
 
@@ -208,7 +207,7 @@ class Committer:
         self._worker.start()
 
     def submit(self, run: Callable[[], None], done: Done) -> Job:
-        """Run a job after all earlier ones, then `done` with its error on the event loop thread."""
+        """Queue a job. When it has run, call `done` with its error or None on the event loop thread."""
         job = Job(run, done)
         self._jobs.put(job)
         return job
@@ -220,7 +219,7 @@ class Committer:
         idle.wait()
 
     def close(self) -> None:
-        """Finish all submitted jobs and end the thread."""
+        """Finish all submitted jobs and stop the thread."""
         self._jobs.put(None)
         self._worker.join()
 

@@ -1,20 +1,18 @@
-"""Defragmentation: copy all rows in order into a new file, while reads and writes continue.
+"""Online defragmentation: copy all rows in order into a new file while reads and writes continue.
 
-LMDB only reuses pages that are completely free, and its own compacting copy only omits such pages. If nine of
-ten keys were deleted all over a store, it would hardly shrink. Rows that are appended in order fill every
-page.
+LMDB reuses only pages that are completely free, and its own compacting copy omits only such pages. If nine
+out of ten keys were deleted evenly across a store, that copy would hardly be smaller. Appending the rows in
+order fills every page.
 
-The copy is made in steps of some megabytes, each from the newest state of the database. Between two steps the
-committer writes batches as usual. During a defragmentation it also writes their rows to the copy, up to the
-position that the copy has reached. Later rows are copied when the copy gets there. So after the last step the
-copy is complete.
+The copy is made in steps of a few megabytes, each reading the latest state of the database. Between steps the
+committer writes batches as usual, and also writes to the copy those rows that lie before its current
+position. Later rows are picked up by later steps, so the copy is complete after the last step.
 
-Each step is synced, so that the last sync does not have to write the whole file. A rename puts the new file
-in place. A crash before it leaves the old file, and a crash after it the new one. Both contain everything
-that was flushed.
+Each step is fsynced, so that the final fsync does not have to write the whole file. A rename then replaces
+the old file. A crash leaves either the old file or the new one, and both contain all flushed data.
 
-The copy never takes the room that the database and the log need: free space is checked before each step, and
-a batch that finds the disk full removes the copy and is written again.
+The database and the log take priority for disk space: free space is checked before each step, and a flush
+that hits a full disk deletes the copy and retries.
 """
 
 from pathlib import Path
@@ -38,14 +36,14 @@ if TYPE_CHECKING:
     from etcdpy.backend.batch import Batch
     from etcdpy.backend.long_keys import Row
 
-# Maximum size of a step. A batch waits some ten milliseconds for it.
+# Maximum size of one copy step. A step delays a flush by roughly ten milliseconds.
 STEP_BYTES: Final = 4 << 20
 STEP_ROWS: Final = 16_384
 
-# The size of the copy is only estimated, so it is started if there is room for this share of it.
+# The size of the copy is only an estimate, so copying starts if this fraction of it is free on disk.
 ESTIMATE_SHARE: Final = 0.7
 
-# Appended to a key, it makes the next possible key.
+# Appending this byte to a key gives the next possible key.
 _AFTER: Final = b"\x00"
 
 
@@ -73,7 +71,7 @@ class Copy:
         self._path = path
         self._map_bytes = map_bytes
         self._copy: Database | None = None
-        # Position of the copy: it has all tables before this one, and this one up to the key `_last`.
+        # Copy position: all tables before `_table` are copied, and `_table` itself up to the key `_last`.
         self._table = 0
         self._last = b""
         self._failure: BackendError | None = None
@@ -83,7 +81,7 @@ class Copy:
 
     @property
     def database(self) -> Database:
-        """The copy."""
+        """The new database that the rows are copied into."""
         assert self._copy is not None, "no step has run"
         return self._copy
 
@@ -93,10 +91,10 @@ class Copy:
         return self._copy is not None and self._failure is None and not self.is_placed
 
     def step(self) -> None:
-        """Copy the next rows. If there are none, replace the source by the copy.
+        """Copy the next rows. If none are left, replace the source file with the copy.
 
         Raises:
-            BackendError: the defragmentation has failed. The source is unchanged unless `is_placed` is set.
+            BackendError: the defragmentation failed. The source is unchanged unless `is_placed` is set.
         """
         if self._failure is not None:
             raise self._failure
@@ -119,14 +117,14 @@ class Copy:
             raise
 
     def discard(self, reason: BackendError) -> BackendError:
-        """Free the space of the copy, unless it has replaced the source. The next step raises `reason`."""
+        """Delete the copy, unless it has replaced the source. The next step raises `reason`."""
         if not self.is_placed:
             self._failure = self._failure or reason
             self.close()
         return reason
 
     def follow(self, batch: "Batch") -> None:
-        """Write a batch that was just written to the source, up to the position of the copy.
+        """Mirror a just-flushed batch into the copy, for the keys that the copy has already passed.
 
         Raises:
             BackendError: the copy cannot be written and has already replaced the source.
@@ -160,9 +158,9 @@ class Copy:
             remove_file(self._path)
 
     def _check_room(self, needed_bytes: int) -> None:
-        """Raise BackendFull unless `keep_free_bytes` stay free after the copy has grown by `needed_bytes`.
+        """Raise BackendFull if adding `needed_bytes` to the copy would leave less than `keep_free_bytes`.
 
-        The error gives the figures for the whole copy, because what it has written is freed again.
+        The error reports the space needed for the whole copy, because the partial copy is then deleted.
         """
         volume = volume_of(self._path.parent)
         if volume is not None and volume.available_bytes < needed_bytes + self.keep_free_bytes:
@@ -192,7 +190,7 @@ class Copy:
         return True
 
     def _store_tally(self) -> None:
-        """Give the complete copy the counted size of the source, without its free space."""
+        """Store the source's tally in the finished copy, with the peak size reset to the live size."""
         copy, tally = self.database, self._source.tally.copy()
         tally.peak_bytes = 0
         with copy.env.begin(write=True) as txn:
@@ -212,7 +210,7 @@ class Copy:
                 raise BackendError(f"cannot replace {self._target} by its copy: {error}") from error
 
     def _changes(self, bucket: Bucket, part: Changes, source_txn: Any) -> list[Changes]:
-        """Return the changes of a bucket for each table, as far as the rows are copied already."""
+        """Return a bucket's changes grouped by LMDB table, limited to the keys that are already copied."""
         tables = self._source.tables
         changes: list[Changes] = [{} for _ in tables]
         for key, value in part.items():
@@ -232,7 +230,7 @@ class Copy:
 
 
 def _rows_after(txn: Any, db: Any, key: bytes) -> "list[Row]":
-    """Return the rows of one step after a key."""
+    """Return the rows after `key`, up to the size limits of one step."""
     rows: list[Row] = []
     with txn.cursor(db) as cursor:
         if not (cursor.set_range(key + _AFTER) if key else cursor.first()):

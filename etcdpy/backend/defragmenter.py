@@ -1,4 +1,4 @@
-"""Runs the defragmentations of a backend, one after the other. `Copy` does the work of each."""
+"""Run a backend's defragmentations one at a time. `defragment.Copy` does the copying."""
 
 from pathlib import Path
 from time import perf_counter
@@ -12,17 +12,17 @@ from etcdpy.backend.errors import BackendError
 if TYPE_CHECKING:
     from etcdpy.backend.backend import Backend
 
-# The least that a defragmentation leaves free on the volume.
+# Minimum free space that a defragmentation leaves on the volume.
 KEEP_FREE_BYTES_MIN: Final = 1 << 18
 
-# File of a defragmentation in progress.
+# Suffix of the file that a defragmentation is writing.
 COPY_SUFFIX: Final = ".tmp"
 
 
 class Defragmenter:
-    """Passes the steps of a copy to the committer thread, and switches the backend to the complete copy.
+    """Submits the copy steps to the committer thread, then switches the backend to the finished copy.
 
-    It keeps no reference to the backend, so that a replaced one is freed without the garbage collector.
+    It holds no reference to the backend, so that a replaced backend is freed without a garbage collection.
 
     Attributes:
         copy: the copy in progress.
@@ -33,7 +33,7 @@ class Defragmenter:
         self._copy_path = path.with_name(path.name + COPY_SUFFIX)
         self._map_bytes = map_bytes
         self._committer = committer
-        self._callbacks: list[Done] = []  # the first one is that of `copy`
+        self._callbacks: list[Done] = []  # the first callback belongs to the copy in progress
         self._started_at = 0.0
         self._old_files = 0
         self._keep_free_bytes = KEEP_FREE_BYTES_MIN
@@ -45,7 +45,7 @@ class Defragmenter:
         return self.copy is not None or self._old_files > 0
 
     def add(self, backend: "Backend", done: Done) -> None:
-        """Start a defragmentation, after the one in progress."""
+        """Start a defragmentation, or queue it if one is in progress."""
         if backend.failure is not None:
             done(backend.failure)
             return
@@ -66,7 +66,7 @@ class Defragmenter:
                 self._committer.drain()
 
     def close(self) -> None:
-        """Remove the copy. The committer thread must have ended."""
+        """Remove the unfinished copy. The committer thread must have exited."""
         self._is_closed = True
         if self.copy is not None:
             self.copy.close()
@@ -114,7 +114,7 @@ class Defragmenter:
         done = self._callbacks.pop(0)
         waiting, self._callbacks = self._callbacks, []
         if error is None and self._committer is not None:
-            # The caller expects the space of the old file to be free.
+            # Call `done` only after the old file is closed, because the caller expects its space to be free.
             self._old_files += 1
             self._committer.submit(lambda: None, lambda _: self._old_file_closed(done))
         else:

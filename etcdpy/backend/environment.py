@@ -1,7 +1,8 @@
-"""The database file: create, lock, open as an LMDB environment, and replace.
+"""Create, lock, open and replace the database file, which is an LMDB environment.
 
-Beside the file is LMDB's table of readers. The memory map reserves address space, so that the file can grow.
-After a defragmentation the old file has no name, and stays open until its views are closed.
+LMDB keeps its reader table in a separate file next to it. The memory map reserves address space so that the
+database can grow. After a defragmentation the old file is unlinked, but stays open until its views are
+closed.
 """
 
 import fcntl
@@ -30,20 +31,20 @@ from etcdpy.backend.reader import Reader
 from etcdpy.backend.tally import Tally
 from etcdpy.fsync import NO_ROOM, sync_path
 
-# Reserved address space, which uses no disk or memory. It is halved until the operating system accepts it.
+# Address space to reserve, which uses no disk or memory. It is halved until the operating system accepts it.
 MAP_BYTES: Final = 1 << 40
 MAP_BYTES_MIN: Final = 1 << 28
 
-# One for each running Snapshot or Hash, one for the event loop, and the rest for tools.
+# Reader slots: one for each running Snapshot or Hash RPC, one for the event loop, and the rest for tools.
 READERS_MAX: Final = 126
 
-# py-lmdb 3 has two engines with different file formats. Ours is that of LMDB 0.9, whatever the default is.
+# py-lmdb 3 has two engines with different file formats. Always use LMDB 0.9, regardless of the default.
 ENGINE: Final = 0
 
-# LMDB's table of readers has the name of the file with this suffix.
+# Suffix of the file that holds LMDB's reader table.
 READERS_SUFFIX: Final = "-lock"
 
-# A database that is being created.
+# Suffix of a database file that is still being created.
 NEW_SUFFIX: Final = ".new"
 
 
@@ -86,7 +87,7 @@ class Database:
             raise translate(error, path) from error
 
     def explain(self, error: lmdb.Error) -> BackendError:
-        """Translate the error of a write into one that says what the operator can do."""
+        """Convert an LMDB write error to a `BackendError` that includes advice for the operator."""
         translated = translate(error, self.path)
         if isinstance(translated, BackendCorrupt):
             return translated
@@ -99,7 +100,7 @@ class Database:
 
     @property
     def tables(self) -> list[Any]:
-        """The LMDB databases of all buckets in order, then `tails`, which has the rest of long keys."""
+        """All LMDB databases: the buckets in order, then `tails`, which holds the tails of long keys."""
         return [*self.buckets, self.tails]
 
     @property
@@ -108,8 +109,8 @@ class Database:
         return (int(self.env.info()["last_pgno"]) + 1) * self.page_bytes
 
     def trim(self) -> None:
-        """Free the pages that a failed transaction has written after the end of the database."""
-        # No transaction can begin if LMDB does not know which of its meta pages is on disk.
+        """Truncate the pages that a failed transaction left after the end of the database."""
+        # Best effort: LMDB refuses new transactions if it cannot tell which meta page reached the disk.
         with suppress(lmdb.Error, OSError):
             txn = self.env.begin(write=True)
             try:
@@ -133,11 +134,11 @@ class Database:
 
     @property
     def open_readers(self) -> int:
-        """Number of read transactions: that of the backend itself, and the views."""
+        """Number of open read transactions: the backend's own, plus one per view."""
         return 1 + self._views
 
     def retire(self) -> None:
-        """Close the file when its last view is closed. The backend uses another file now."""
+        """Close this file once its last view is closed, because the backend has switched to another."""
         with self._views_lock:
             self._is_retired = True
             unused = self._views == 0
@@ -155,7 +156,7 @@ class Database:
             os.close(self.descriptor)
 
     def while_open(self, action: Callable[[], None]) -> None:
-        """Run `action` unless the file is closed. No other thread closes it meanwhile."""
+        """Run `action` if the file is open, and keep other threads from closing it meanwhile."""
         with self._views_lock:
             if self._is_open:
                 action()
@@ -169,9 +170,9 @@ class Database:
 
 
 def create_file(path: Path, *, sync: bool) -> None:
-    """Create an empty database under another name and rename it.
+    """Create an empty database atomically, by writing it under a temporary name and renaming it.
 
-    A crash during LMDB's own first write would leave a file that is never a valid database.
+    Otherwise a crash during LMDB's first write would leave a file that can never be opened.
     """
     staging = path.with_name(path.name + NEW_SUFFIX)
     remove_file(staging)
@@ -188,9 +189,9 @@ def create_file(path: Path, *, sync: bool) -> None:
 
 
 def replace_file(source: Path, target: Path) -> None:
-    """Rename an open database to the name of another one.
+    """Rename the open database `source` over `target`.
 
-    Processes that have opened the other one keep it.
+    Processes that have `target` open keep using the old file.
     """
     readers_of(source).rename(readers_of(target))
     source.rename(target)
@@ -203,12 +204,12 @@ def remove_file(path: Path) -> None:
 
 
 def readers_of(path: Path) -> Path:
-    """Return the path of LMDB's table of readers, which belongs to the open database and contains no data."""
+    """Return the path of a database's LMDB reader table, which holds no persistent data."""
     return path.with_name(path.name + READERS_SUFFIX)
 
 
 def lock_file(path: Path) -> int:
-    """Lock the file for this process, because LMDB would let two members write to it in turns."""
+    """Lock the file exclusively, because LMDB itself would allow two members to write to it."""
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -244,7 +245,7 @@ def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environm
                 max_readers=READERS_MAX,
                 mode=0o600,
                 sync=sync,
-                readahead=True,  # for the scans of tools; a member turns it off (warming.py)
+                readahead=True,  # speeds up scans by tools; a member turns it off (see `warming`)
                 **engine,
             )
         except lmdb.MemoryError:
@@ -254,9 +255,9 @@ def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environm
 
 
 def _create_readers(path: Path) -> None:
-    """Write the first page of a new table of readers.
+    """Allocate the first page of a new reader table with a regular write.
 
-    LMDB would write it through a memory map, and on a full volume that is a bus error.
+    LMDB would write it through a memory map, which causes a bus error on a full volume.
     """
     try:
         if not path.exists() or not path.stat().st_size:

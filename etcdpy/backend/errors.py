@@ -1,6 +1,6 @@
 """Errors of the backend, and their translation from LMDB's exceptions.
 
-Packages that use the backend do not import `lmdb`. Mistakes in our own code are assertions instead.
+Packages that use the backend do not import `lmdb`. Internal bugs raise `AssertionError` instead.
 """
 
 from collections.abc import Iterator
@@ -13,7 +13,7 @@ import lmdb
 from etcdpy.backend.volume import volume_of
 from etcdpy.memory import address_limit_bytes
 
-# If a write fails with less free space than this, the disk is reported as full: one batch may be as large.
+# A write that fails with less free space than this is reported as a full disk. One batch can be this large.
 FREE_BYTES_MIN: Final = 64 << 20
 
 _FULL: Final = (lmdb.MapFullError, lmdb.TxnFullError, lmdb.DiskError)
@@ -24,7 +24,7 @@ _DAMAGED: Final = (
     lmdb.PanicError,
     lmdb.VersionMismatchError,
     lmdb.IncompatibleError,
-    lmdb.BadTxnError,  # every read after one of a damaged page
+    lmdb.BadTxnError,  # raised by every read after a damaged page was read
 )
 
 
@@ -37,7 +37,7 @@ class BackendFull(BackendError):
 
 
 class VolumeFull(BackendFull):
-    """The disk is full. Unlike other errors, this one can end while the member runs."""
+    """The disk is full. Unlike other backend errors, this one is recoverable without a restart."""
 
 
 class BackendCorrupt(BackendError):
@@ -49,11 +49,11 @@ class BackendLocked(BackendError):
 
 
 class BackendClosed(BackendError):
-    """The database was closed, or replaced by that of a received snapshot."""
+    """The database was closed, or replaced by a snapshot from the leader."""
 
 
 def damaged(path: Path, reason: str) -> BackendCorrupt:
-    """Return the error for a damaged file, which says what the operator can do."""
+    """Return the error for a damaged file, with advice for the operator."""
     return BackendCorrupt(
         f"{path} is damaged: {reason}. Remove this member from the cluster and add it again with an empty "
         "data directory, or restore it from a snapshot"
@@ -61,12 +61,12 @@ def damaged(path: Path, reason: str) -> BackendCorrupt:
 
 
 def translate(error: lmdb.Error, path: Path) -> BackendError:
-    """Turn an exception of LMDB into a `BackendError`."""
+    """Convert an LMDB exception to a `BackendError`."""
     if isinstance(error, _DAMAGED):
         return damaged(path, str(error))
     if is_out_of_address_space(error):
         return BackendFull(f"{path} does not fit into the limit of address space, ulimit -v ({error})")
-    # After a partial write, LMDB reports an input/output error.
+    # LMDB reports a short write as an I/O error, so the free space is checked too.
     if isinstance(error, _FULL):
         kind = VolumeFull if isinstance(error, lmdb.DiskError) else BackendFull
         return kind(f"{path.parent}: no space for the database ({error})")
@@ -76,15 +76,15 @@ def translate(error: lmdb.Error, path: Path) -> BackendError:
 
 
 def is_out_of_address_space(error: lmdb.Error) -> bool:
-    """Return whether the map is full because `ulimit -v` has made it small."""
+    """Return whether the error is a full memory map under an address space limit (`ulimit -v`)."""
     return isinstance(error, lmdb.MapFullError) and address_limit_bytes() is not None
 
 
 @contextmanager
 def explained(path: Path) -> Iterator[None]:
-    """Turn LMDB's exceptions into a `BackendError` in a `with` block.
+    """Convert LMDB exceptions raised in a `with` block to `BackendError`.
 
-    For whole phases, such as a start. Translating in each read would make reads slower.
+    Wrap whole phases with it, such as startup. Wrapping each read would slow reads down.
     """
     try:
         yield

@@ -1,9 +1,9 @@
 """Check a database file for damage before LMDB maps it.
 
-LMDB does not check its file. Reading a page after the end of a truncated file is a bus error, which kills the
-process. The number of the last page does not give the length of the file: pages that one transaction has
-allocated and freed are never written, so a valid file may end before them. But every missing page must be
-free.
+LMDB does not validate its file, and reading a page past the end of a truncated file kills the process with a
+bus error. Comparing the file size with the last page number is not enough: pages that a transaction both
+allocates and frees are never written, so a valid file may be shorter. Instead, every missing page must be on
+the free list.
 """
 
 import os
@@ -14,28 +14,28 @@ from typing import Final
 
 from etcdpy.backend.errors import damaged
 
-# All numbers have the machine's byte order. A page starts with: number, padding, flags, end of the offsets,
-# start of the nodes. Then follow the offsets of the nodes.
+# Page header, in native byte order like all numbers here: page number, padding, flags, end of the offset
+# array, start of the nodes. The array of node offsets follows the header.
 PAGE: Final = Struct("=QHHHH")
 BRANCH: Final = 1
 LEAF: Final = 2
 OVERFLOW: Final = 4
-# Magic, version, address, size of the map; the tree of free pages and that of everything else, each with
-# padding, flags, depth, four counts and its root; last page, transaction. The first padding is the page size.
+# Meta page: magic, version, address, map size; the free-page tree and the main tree, each with padding,
+# flags, depth, four counts and root; last page, transaction id. The first padding field holds the page size.
 _META: Final = Struct("=IIQQ" + 2 * "IHHQQQQQ" + "QQ")
 _MAGIC: Final = Struct("=I").pack(0xBEEFC0DE)
 NO_PAGE: Final = (1 << 64) - 1
 _PAGE_BYTES_MIN: Final = 1 << 9
 _PAGE_BYTES_MAX: Final = 1 << 16
-# Node: low and high half of the value's size, flags, size of the key. In a branch, the first three are the
-# number of the child.
+# Node header: low and high half of the value size, flags, key size. In a branch page, the first three fields
+# form the child's page number.
 NODE: Final = Struct("=HHHH")
 IN_OVERFLOW: Final = 1
 _NUMBER: Final = Struct("=Q")
 
 
 class BadPages(Exception):
-    """The pages of a file are not a valid database. The text says why."""
+    """The file's pages do not form a valid database. The message gives the reason."""
 
 
 class MissingPages(BadPages):
@@ -88,7 +88,7 @@ class PageFile:
             raise self._truncated()
 
     def _free_pages(self, root: int) -> Iterator[int]:
-        """Yield the page numbers in the tree of free pages. Its values are lists of them."""
+        """Yield all free page numbers. Each value in the free-page tree is a list of page numbers."""
         waiting = [] if root == NO_PAGE else [root]
         visits = 0
         while waiting:

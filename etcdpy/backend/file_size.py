@@ -11,26 +11,26 @@ from etcdpy.backend.reader import Reader
 from etcdpy.backend.shelves import Changes
 from etcdpy.backend.tally import Tally
 
-# LMDB's layout. A row that does not fit into a page twice gets pages of its own.
+# LMDB's page layout. A row larger than half a page is stored in overflow pages.
 _HEADER_BYTES: Final = 16
 _NODE_BYTES: Final = 10
-# The changes of a bucket are estimated from so many of them.
+# Number of rows sampled to estimate the size of a bucket's changes.
 _SAMPLE_ROWS: Final = 2048
-# Buckets whose keys are written in any order.
+# Buckets that are written in random key order.
 _SCATTERED: Final = (Bucket.INDEX, Bucket.ATTACHMENTS, Bucket.LEASE)
 
 
 def row_bytes(size: int, page_bytes: int) -> int:
-    """Return what an appended row with `size` bytes of key and value occupies among others of its size."""
+    """Return the disk space per row when rows of `size` bytes (key plus value) are appended."""
     rows = (page_bytes - _HEADER_BYTES) // (_NODE_BYTES + size)
     return page_bytes // rows if rows >= 2 else (size + _HEADER_BYTES + page_bytes) // page_bytes * page_bytes
 
 
 def estimate_defragmented(reader: Reader, tally: Tally, in_use_bytes: int) -> int:
-    """Return the size of the file after a defragmentation.
+    """Estimate the size of the file after a defragmentation.
 
-    The tally says how full the pages of KEY are. The derived buckets are taken to be as full, because their
-    rows were removed together with its records.
+    The tally gives the fill factor of the KEY bucket. The derived buckets are assumed to have the same fill
+    factor, because their rows are removed together with the KEY records.
     """
     pages_bytes = reader.table_bytes(Bucket.KEY)
     packed_bytes = max(tally.key_bytes, reader.overflow_bytes(Bucket.KEY))
@@ -44,24 +44,24 @@ def estimate_defragmented(reader: Reader, tally: Tally, in_use_bytes: int) -> in
 def estimate_growth(
     database: Database, reader: Reader, batches: list[Batch], size_bytes: int, free_bytes: int
 ) -> int:
-    """Return what these batches will add to a file of `size_bytes`, of which `free_bytes` are free pages.
+    """Estimate how much flushing `batches` will grow a file of `size_bytes` with `free_bytes` in free pages.
 
-    Only copies of changed pages are sure to fit into free pages: large values need adjacent ones.
+    Only copy-on-write copies are assumed to reuse free pages, because large values need contiguous pages.
     """
     page_bytes, added, copied = database.page_bytes, 0, 0
     for batch in batches:
         for overlay in batch.overlays:
             added += _added_bytes(overlay.values, len(overlay.values), page_bytes)
-            if overlay.shelved:  # the rows of a large entry are unlike those of the entries after it
+            if overlay.shelved:  # sample a large entry separately: later entries have different row sizes
                 added += _added_bytes(overlay.parts()[0], overlay.shelved, page_bytes)
-        for bucket in _SCATTERED:  # the keys of a large entry are usually neighbours, and share their pages
+        for bucket in _SCATTERED:  # skips shelved keys, which are usually adjacent and share pages
             copied += min(len(batch.values[bucket]) * page_bytes, reader.table_bytes(bucket))
-    written = max(os.fstat(database.descriptor).st_size - size_bytes, 0)  # by the flush in progress
+    written = max(os.fstat(database.descriptor).st_size - size_bytes, 0)  # by the running flush
     return max(added + max(copied - free_bytes, 0) - written, 0)
 
 
 def _added_bytes(changes: Changes, rows: int, page_bytes: int) -> int:
-    """Return what so many rows occupy if they are like the newest of these changes."""
+    """Estimate the disk space of `rows` rows, using the newest of `changes` as a sample."""
     sample = list(islice(reversed(changes.items()), _SAMPLE_ROWS))
     sizes = [row_bytes(len(key) + len(value), page_bytes) for key, value in sample if value is not None]
     return sum(sizes) * rows // max(len(sample), 1)

@@ -1,9 +1,9 @@
-"""Reads and writes of a database whose latest changes are still in memory.
+"""Reads and writes on a database whose latest changes are still in memory.
 
-Reads look at three layers. The *open* batch gets all writes. The *frozen* batch is being written by the
-committer thread. LMDB has the rest. `Backend` moves the changes from one layer to the next.
+Reads check three layers. The *open* batch receives all writes. The *frozen* batch is being written by the
+committer thread. LMDB has the rest. `Backend` moves changes from one layer to the next.
 
-All calls come from one thread. An iterator must be finished before the next write.
+All calls must come from one thread. An iterator must be exhausted before the next write.
 """
 
 from bisect import bisect_left, bisect_right
@@ -19,15 +19,15 @@ from etcdpy.backend.shelves import MISSING
 
 
 class Layers:
-    """The rows of a database, with the open and the frozen batch on top.
+    """The rows of a database, overlaid with the open and frozen batches.
 
-    It is the base class of `Backend`, not a part of it, so that a read or write is one call.
+    `Backend` inherits from this class instead of wrapping it, to save a call on each read and write.
     """
 
     def __init__(self, database: Database) -> None:
         self._open = Batch()
         self._frozen = Batch()
-        self._hidden: Batch | None = None  # the open batch of the other view, while writes are staged
+        self._hidden: Batch | None = None  # the inactive open batch while writes are staged
         self._use_batches()
         self._read_from(database)
 
@@ -42,7 +42,7 @@ class Layers:
                 value = self._frozen_values[bucket].get(key, MISSING)
             if value is MISSING:
                 if 0 < len(key) <= CHUNK:
-                    # Equals `Reader.get`, without the call: this is part of every request.
+                    # `Reader.get` is inlined here because this runs for every request.
                     value = self._read(key, None, self._dbs[bucket])
                 else:
                     value = self._reader.get(bucket, key)
@@ -92,17 +92,17 @@ class Layers:
     def page(
         self, bucket: int, start: bytes, end: bytes | None, rows_max: int
     ) -> tuple[list[Row], bytes | None]:
-        """Return the first rows of [start, end), about `rows_max`, and the start of the next page or None.
+        """Return about `rows_max` rows from the start of [start, end), and the next page's start or None.
 
-        For reads that continue after other work. No transaction stays open between two pages, so each page
-        has the current rows.
+        Use this for scans that are interleaved with other work. No transaction stays open between pages, so
+        each page reflects the current state.
         """
         stored = next(self._reader.pieces(bucket, start, end, rows_max), [])
         is_short = len(stored) < min(rows_max, PIECE_ROWS_MAX) and not self._reader.has_long_keys
         next_start = stored[-1][0] + AFTER if stored and not is_short else None
         changed = self._changed_keys(bucket, start, end if next_start is None else next_start, rows_max + 1)
         if len(changed) > rows_max:
-            # New keys between two stored ones may be many more than a page.
+            # Unflushed keys between two stored keys can far exceed a page, so cut the page short.
             next_start = changed[rows_max]
             del changed[rows_max:]
             del stored[bisect_left(stored, next_start, key=itemgetter(0)) :]
@@ -111,9 +111,9 @@ class Layers:
     def value_page(
         self, bucket: int, start: bytes, end: bytes | None, rows_max: int
     ) -> tuple[list[bytes], bytes | None]:
-        """As `page`, but return only the values.
+        """Like `page`, but return only the values.
 
-        Takes half the time if the range has no unflushed changes.
+        This is twice as fast if the range has no unflushed changes.
         """
         if self._reader.has_long_keys or self._changed_keys(bucket, start, end, 1):
             rows, next_start = self.page(bucket, start, end, rows_max)
@@ -159,17 +159,17 @@ class Layers:
     # ---- staged writes
 
     def begin_staging(self) -> None:
-        """Start a second open batch, for the writes of one entry that is applied in steps.
+        """Start a second open batch, to stage the writes of one entry that is applied in steps.
 
-        Reads, writes and flushes use one of the two at a time. The caller must not flush the staged one, nor
-        write to the other.
+        Reads, writes and flushes use whichever batch is active (see `switch_view`). The caller must not flush
+        the staged batch or write to the regular one.
         """
         assert self._hidden is None, "writes are staged already"
         assert self._open.is_empty, "the backend has to be flushed before writes are staged"
         self._hidden = Batch()
 
     def switch_view(self) -> None:
-        """Continue with the other open batch."""
+        """Switch between the staged batch and the regular open batch."""
         hidden = self._hidden
         assert hidden is not None, "no writes are staged"
         self._open.shelve()
@@ -177,7 +177,7 @@ class Layers:
         self._use_batches()
 
     def end_staging(self) -> None:
-        """Keep only the staged batch, which must be the current one."""
+        """Make the staged batch, which must be active, the only open batch."""
         assert self._hidden is not None, "no writes are staged"
         assert self._hidden.is_empty, "something was written beside the staged batch"
         self._hidden = None
@@ -185,13 +185,13 @@ class Layers:
     # ---- the layers
 
     def _read_from(self, database: Database) -> None:
-        """Read the newest state of this database from now on. The caller closes the reader before."""
+        """Open a reader on the latest state of `database`. The caller must close the previous reader."""
         self._dbs: list[Any] = database.buckets
         self._reader = database.reader()
         self._read = self._reader.read
 
     def _use_batches(self) -> None:
-        """Copy what `get` needs of the open and the frozen batch."""
+        """Refresh the references to the open and frozen batches that `get` caches."""
         self._open_values = self._open.values
         self._frozen_values = self._frozen.values
         self._has_shelves = self._open.shelved + self._frozen.shelved > 0
@@ -210,7 +210,7 @@ class Layers:
         return self._frozen.overlays[bucket].get(key) if value is MISSING else value
 
     def _merged(self, bucket: int, rows: list[Row], changed: list[bytes]) -> list[Row]:
-        """Return `rows` with the newer values of the changed keys, which are all in the range of `rows`."""
+        """Merge the unflushed changes to the keys in `changed` into `rows`, in key order."""
         if not changed:
             return rows
         merged: dict[bytes, bytes | None] = dict(rows)

@@ -1,21 +1,21 @@
-"""Store keys of any length in LMDB, which limits keys to 511 bytes, and keep their order.
+"""Store keys of any length, in order, despite LMDB's key size limit of 511 bytes.
 
-A key of up to `CHUNK` bytes is stored unchanged. A longer one is split into chunks of `CHUNK` bytes, which
-are a path in a tree:
+A key of up to `CHUNK` bytes is stored unchanged. A longer key is split into chunks of `CHUNK` bytes, which
+form a path in a tree:
 
-- The bucket's LMDB database has a *mark* for the first chunk: the chunk and a zero byte. A mark has `CHUNK` +
-  1 bytes, so it is never a key itself. It sorts directly after the key that equals the chunk, which is where
-  the longer keys belong.
-- All further chunks are in one extra LMDB database, `tails`, after a 16-byte digest of the bucket and all
-  chunks before. Again a chunk that is not the last one is a mark. The last chunk has the value.
-- The rows with one digest are a *container*, one level of the tree. The bucket is the outermost container.
+- The bucket's LMDB database holds a *mark* for the first chunk: the chunk plus a zero byte. A mark is one
+  byte longer than `CHUNK`, so it never collides with a key. It sorts directly after the key that equals the
+  chunk, which is where the longer keys belong.
+- All further chunks go into one extra LMDB database, `tails`, prefixed with a 16-byte digest of the bucket
+  and all preceding chunks. Every chunk but the last is again a mark. The last chunk's row holds the value.
+- The rows that share a digest form a *container*, one node of the tree. The bucket is the root container.
 
-A look-up needs one digest and one read. A scan finds the marks in order and descends into them. A mark is
+A lookup needs one digest and one read. A scan finds the marks in order and descends into them. A mark is
 removed with the last key below it. A bucket without long keys has no extra cost.
 
-Rejected alternatives: a list of tails per prefix (ten thousand keys with one prefix would rewrite megabytes
-for each put), numbered positions between neighbours (they run out if keys arrive in order), and a sorted list
-in memory (a member would have to read all keys at the start).
+Rejected alternatives: a list of tails per prefix (with ten thousand keys under one prefix, each put would
+rewrite megabytes), numbered positions between neighbours (they run out if keys arrive in order), and a sorted
+list in memory (a member would have to read all keys at startup).
 """
 
 from collections.abc import Iterator
@@ -36,7 +36,7 @@ Row = tuple[bytes, bytes]
 
 
 def _root(bucket: int) -> "blake2b":
-    """Return the hash of a bucket, to which the chunks of a key are added."""
+    """Return a hash object seeded with the bucket number, to be updated with a key's chunks."""
     return blake2b(bytes((bucket,)), digest_size=DIGEST_BYTES)
 
 
@@ -63,14 +63,14 @@ def _marks(bucket: int, key: bytes) -> list[bytes]:
 
 
 def rows_of(bucket: int, key: bytes) -> Iterator[tuple[bool, bytes]]:
-    """Yield the rows that a change of a long key may write or remove, each with whether it is in `tails`."""
+    """Yield (is in `tails`, row key) for each row that changing a long key may write or remove."""
     yield True, tail_key(bucket, key)
     for number, mark in enumerate(_marks(bucket, key)):
         yield number > 0, mark
 
 
 def put_long(txn: "lmdb.Transaction", bucket: int, db: Any, tails: Any, key: bytes, value: bytes) -> None:
-    """Write a long key, and those of its marks that do not exist yet."""
+    """Write a long key, and any missing marks on its path."""
     if txn.replace(tail_key(bucket, key), value, tails) is not None:
         return
     marks = _marks(bucket, key)
@@ -82,7 +82,7 @@ def put_long(txn: "lmdb.Transaction", bucket: int, db: Any, tails: Any, key: byt
 
 
 def delete_long(txn: "lmdb.Transaction", bucket: int, db: Any, tails: Any, key: bytes) -> None:
-    """Delete a long key, and those of its marks that have no other key below them."""
+    """Delete a long key, and any marks on its path that no other key needs."""
     record = tail_key(bucket, key)
     if not txn.delete(record, db=tails):
         return
@@ -100,12 +100,12 @@ def delete_long(txn: "lmdb.Transaction", bucket: int, db: Any, tails: Any, key: 
 
 
 def first_row(start: bytes) -> bytes:
-    """Return the first row of a container that may belong to keys >= `start`, relative to the container."""
+    """Return the inclusive lower bound on a container's row keys for a scan of keys >= `start`."""
     return start if len(start) <= CHUNK else start[:CHUNK] + MARK
 
 
 def rows_end(end: bytes) -> bytes:
-    """Return the first row of a container that cannot belong to keys < `end`, relative to the container."""
+    """Return the exclusive upper bound on a container's row keys for a scan of keys < `end`."""
     return end if len(end) <= CHUNK else end[:CHUNK] + _AFTER_MARK
 
 
@@ -121,14 +121,14 @@ def expand(
 
 
 class _Level:
-    """A container that a scan has entered: its remaining rows, and the chunk and digest that lead to it."""
+    """Scan state for one container: its remaining rows, and the chunk and digest that identify it."""
 
     __slots__ = ("bound_above", "bound_below", "chunk", "digest", "rows")
 
     def __init__(self, chunk: bytes, digest: "blake2b", bound_below: bool, bound_above: bool) -> None:
         self.chunk = chunk
         self.digest = digest
-        # Whether `start` and `end` are inside this container. Otherwise they are before and after all of it.
+        # Whether `start` and `end` fall inside this container. A bound outside it does not limit the scan.
         self.bound_below = bound_below
         self.bound_above = bound_above
         self.rows: Iterator[Row] = iter(())
@@ -138,7 +138,7 @@ def _below(
     txn: "lmdb.Transaction", bucket: int, tails: Any, chunk: bytes, start: bytes, end: bytes | None
 ) -> Iterator[Row]:
     """Yield the long keys below the mark of `chunk` that are in [start, end)."""
-    # Not recursive: a key of 1.5 MB has three thousand levels, more than the interpreter allows.
+    # Iterative, because a 1.5 MB key has three thousand levels, which exceeds the recursion limit.
     level = _enter(txn, tails, None, _root(bucket), chunk, 0, start, end)
     stack = [level]
     while stack:
@@ -181,7 +181,7 @@ def _enter(
 
 
 def _container_rows(txn: Any, tails: Any, container: bytes, low: bytes, high: bytes | None) -> Iterator[Row]:
-    # Read in growing pieces, because most containers have one key, and some have a hundred thousand.
+    # Read in growing batches, because most containers have one key but some have a hundred thousand.
     position, size = container + low, 2
     while True:
         with txn.cursor(tails) as cursor:

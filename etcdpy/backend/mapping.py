@@ -1,6 +1,6 @@
-"""System calls on LMDB's memory map of a file: locking it in memory, and read-ahead.
+"""System calls on LMDB's memory map of a file: locking it in memory, and controlling read-ahead.
 
-py-lmdb has no functions for this and does not report the address, so it is found in `/proc/self/maps`.
+py-lmdb supports neither and does not expose the map's address, so that is read from `/proc/self/maps`.
 """
 
 import ctypes
@@ -15,10 +15,10 @@ MLOCK_ONFAULT: Final = 1
 
 
 class Mapping:
-    """The map of an open database. It must not be used after the database is closed.
+    """The memory map of an open database. It must not be used after the database is closed.
 
     Raises:
-        OSError: the map cannot be found, for example on another system than Linux.
+        OSError: the map cannot be found, for example on a system other than Linux.
     """
 
     def __init__(self, path: Path) -> None:
@@ -36,12 +36,12 @@ class Mapping:
         self._libc.madvise(ctypes.c_void_p(self._start), ctypes.c_size_t(self._end - self._start), advice)
 
     def lock(self, size_bytes: int) -> None:
-        """Keep each page of the first `size_bytes` in memory from its first use.
+        """Lock the first `size_bytes` in memory. Each page is locked when it is first accessed.
 
-        The kernel charges the whole range to `ulimit -l`, so the space for growth is not locked.
+        The kernel counts the whole range against `ulimit -l`, so the unused part of the map is not locked.
 
         Raises:
-            OSError: the memory cannot be locked, mostly because of that limit.
+            OSError: the memory cannot be locked, usually because of that limit.
         """
         if size_bytes <= self._locked_bytes:
             return

@@ -1,14 +1,14 @@
-"""Metrics of a backend. They are kept when a snapshot replaces the backend.
+"""Metrics of a backend. They are preserved when a snapshot replaces the backend.
 
-Only the committer thread changes those of commits. They are not locked, so a scrape may miss the one being
-counted.
+Only the committer thread updates the commit metrics. It takes no lock, so a scrape may miss a commit that is
+still being recorded.
 """
 
 from etcdpy.metrics import Histogram, doubling
 
 
 class BackendMetrics:
-    """Times in seconds. `writes_s` is the last step of a commit: LMDB's own commit with its sync."""
+    """Backend durations in seconds. `writes_s` covers only LMDB's commit call, including its fsync."""
 
     __slots__ = ("commits_s", "defragmenting", "defragments_s", "snapshots_s", "writes_s")
 

@@ -1,7 +1,7 @@
-"""Reads a database file that no member uses, such as a copy, without writing to it or beside it.
+"""Read a database file that no member has open, such as a copy, without modifying or creating any file.
 
-A copy may be truncated, or mix pages from different times if a member was writing. LMDB would crash on such
-a file or return wrong rows, so all pages of the tables that will be read are checked first.
+A copy may be truncated, or may mix pages from different times if a member was writing during the copy. LMDB
+would crash on such a file or return wrong rows, so every page of the tables to be read is validated first.
 """
 
 import mmap
@@ -29,14 +29,14 @@ from etcdpy.backend.file_check import (
 )
 from etcdpy.backend.reader import Reader
 
-# Describes a table: padding, flags, depth, three counts of pages, number of rows, root.
+# Table descriptor: padding, flags, depth, three page counts, row count, root page.
 _TABLE: Final = Struct("=IHHQQQQQ")
 _NUMBER: Final = Struct("=Q")
 _NAMES: Final = (*(NAMES[bucket] for bucket in sorted(ETCD_BUCKETS)), TAILS_NAME)
 
 
 class MissingTable(Exception):
-    """The file is an LMDB database of another program."""
+    """A required table is missing, so the LMDB file belongs to another program."""
 
 
 @contextmanager
@@ -81,7 +81,7 @@ def open_read_only(path: Path, descriptor: int, on_read: Callable[[int], None]) 
 
 
 class _TableCheck:
-    """Checks that tables are trees with ordered keys and as many rows as they claim, and share no page."""
+    """Checks that each table is a tree with ordered keys and the right row count, and shares no page."""
 
     def __init__(self, data: mmap.mmap, page_bytes: int, on_read: Callable[[int], None]) -> None:
         self._data = data
@@ -103,7 +103,7 @@ class _TableCheck:
             self._check_table(root, rows, None)
 
     def _check_table(self, root: int, rows: int, tables: dict[bytes, bytes] | None) -> None:
-        """Check one tree. `tables` is given for the main one, and receives its rows."""
+        """Check one table's tree. For the main tree, pass `tables` to collect its table descriptors."""
         found = 0
         pending: list[tuple[int, bytes, bytes | None]] = [] if root == NO_PAGE else [(root, b"", None)]
         while pending:
@@ -160,7 +160,7 @@ class _TableCheck:
                 tables[key] = page[middle : middle + value_bytes]
 
     def _visit(self, number: int, count: int) -> bytes:
-        """Note the use of `count` pages, and return the first."""
+        """Mark `count` pages from `number` on as visited, and return the content of the first."""
         if number + count > len(self._is_visited):
             raise BadPages(f"it refers to page {number + count - 1} of {len(self._is_visited)}")
         for one in range(number, number + count):

@@ -1,7 +1,7 @@
 """Read a consistent view of the database: its state when the read transaction began.
 
-A `Reader` may be used by one thread at a time, also by another one than opened it. LMDB cannot reuse pages
-that an open reader may still need, so the file grows until it is closed.
+A `Reader` may move between threads, but only one may use it at a time. LMDB cannot reuse pages that an open
+reader might still need, so the file grows until the reader is closed.
 """
 
 from bisect import bisect_left
@@ -16,19 +16,19 @@ from etcdpy.backend.tally import table_bytes
 if TYPE_CHECKING:
     import lmdb
 
-# A scan reads rows in pieces. The first ones are small, because most scans are short. Later ones are large,
-# because that is faster per row.
+# A scan reads rows in pieces (lists of rows). Pieces start small because most scans are short, and grow
+# because large pieces are faster per row.
 PIECE_ROWS_MIN: Final = 64
 PIECE_ROWS_MAX: Final = 4096
-# A piece also ends when its values have this size. That is only checked in buckets with large values, which
-# have pages of their own: a full piece of smaller ones has a few megabytes.
+# Maximum size of the values in a piece. It is enforced only in buckets with overflow pages, because a full
+# piece of small values is at most a few megabytes anyway.
 PIECE_BYTES_MAX: Final = 2 << 20
-# A scan of values reads its last piece twice, so its pieces are smaller.
+# Rows per piece in a values-only scan. Kept small because such a scan reads its last piece twice.
 VALUES_MAX: Final = 128
-# Long keys are put together from their chunks, which takes about 5 ms for so many bytes.
+# Maximum size of the long keys in a piece. Reassembling this many bytes from chunks takes about 5 ms.
 PIECE_KEY_BYTES_MAX: Final = 512 << 10
 
-# Appended to a key, it makes the next possible key.
+# Appending this byte to a key gives the next possible key.
 AFTER: Final = b"\x00"
 
 _row_key = itemgetter(0)
@@ -56,10 +56,10 @@ class Reader:
         self.close()
 
     def close(self) -> None:
-        """End the transaction.
+        """End the read transaction.
 
-        LMDB frees its reader slot with the last reference to the transaction. An unfinished scan may keep
-        this object until garbage collection, so the reference is removed here.
+        LMDB frees the reader slot only when the transaction object is freed. An unfinished scan may keep this
+        `Reader` alive until a garbage collection, so the reference is dropped explicitly.
         """
         txn, self._txn = self._txn, None
         self.read = _read_closed
@@ -106,7 +106,7 @@ class Reader:
                 if high is not None and rows and rows[-1][0] >= high:
                     del rows[bisect_left(rows, high, key=_row_key) :]
                     more = False
-                if self.has_long_keys:  # one row may stand for any number of keys
+                if self.has_long_keys:  # one mark can expand to any number of keys
                     expanded = expand(self._txn, bucket, self._tails, rows, start, end)
                     while rows := _take(expanded, size):
                         yield rows
@@ -117,7 +117,7 @@ class Reader:
     def value_page(
         self, bucket: int, start: bytes, end: bytes | None, rows_max: int
     ) -> tuple[list[bytes], bytes | None]:
-        """Return the first values of [start, end), and the next start or None. Only without long keys."""
+        """Return the first values of [start, end), and the next start or None. Requires no long keys."""
         values: list[bytes] = []
         with self._txn.cursor(self._dbs[bucket]) as cursor:
             low = first_row(start)
@@ -131,7 +131,7 @@ class Reader:
                 piece: list[bytes] = list(islice(iterator, size))
                 last = cursor.key()
                 if len(piece) < size or (high is not None and last >= high):
-                    # The range ends inside this piece. The keys are needed to find out where.
+                    # The range ends inside this piece, so read it again with keys to find the end.
                     break
                 values += piece
                 position = last + AFTER
@@ -142,9 +142,9 @@ class Reader:
         return values, None
 
     def sized_page(self, bucket: int, start: bytes, end: bytes, rows_max: int, bytes_max: int) -> list[Row]:
-        """Return the first rows of [start, end), up to the one with which the values reach `bytes_max`.
+        """Return the first rows of [start, end), stopping at `rows_max` rows or `bytes_max` bytes of values.
 
-        For buckets without long keys.
+        The row that reaches `bytes_max` is included. The bucket must have no long keys.
         """
         rows: list[Row] = []
         with self._txn.cursor(self._dbs[bucket]) as cursor:
@@ -184,7 +184,7 @@ class Reader:
         return table_bytes(self._txn, self._dbs[bucket])
 
     def overflow_bytes(self, bucket: int) -> int:
-        """Return the size of the pages that the large values of a bucket have for themselves."""
+        """Return the size of a bucket's overflow pages, which hold its large values."""
         stat = self._txn.stat(self._dbs[bucket])
         return int(stat["overflow_pages"] * stat["psize"])
 
@@ -198,8 +198,8 @@ class Reader:
 
 
 def _take_bytes(rows: Iterator[Any], rows_max: int, bytes_max: int = PIECE_BYTES_MAX) -> list[Row]:
-    """Return the next rows: `rows_max`, or those up to the one with which the values reach `bytes_max`."""
-    taken: list[Any] = []  # compiled code would copy each Row
+    """Return up to `rows_max` rows, stopping after the row whose value brings the total to `bytes_max`."""
+    taken: list[Any] = []  # typed as Any, because compiled code would copy each Row tuple
     found: Iterator[Any] = islice(rows, rows_max)
     for row in found:
         taken.append(row)
@@ -211,7 +211,7 @@ def _take_bytes(rows: Iterator[Any], rows_max: int, bytes_max: int = PIECE_BYTES
 
 
 def _take(rows: Iterator[Row], rows_max: int) -> list[Row]:
-    """Return the next rows: `rows_max`, or fewer if their keys are very long."""
+    """Return up to `rows_max` rows, or fewer if their keys are very long."""
     taken: list[Row] = []
     key_bytes = 0
     for row in rows:

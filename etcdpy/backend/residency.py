@@ -1,6 +1,6 @@
-"""Keeps the current database file of a member in memory: warmed, and with `--memory-mlock` also locked.
+"""Keep a member's database file in memory: in the page cache and, with `--memory-mlock`, locked there.
 
-The file grows with flushes, and is replaced by defragmentations and received snapshots.
+This tracks the file as flushes grow it, and as defragmentations and received snapshots replace it.
 """
 
 from collections.abc import Callable
@@ -11,11 +11,11 @@ from etcdpy.backend.warming import Warmer
 
 
 class Residency:
-    """Warms and locks one file at a time.
+    """Keeps one database file at a time in the page cache, and optionally locks it in memory.
 
     Args:
-        cache_bytes: size of the largest file that is warmed.
-        on_lock_error: called once for a file that cannot be locked completely. What is locked stays so.
+        cache_bytes: larger files are not preloaded into the page cache.
+        on_lock_error: called once per file that cannot be locked completely. The locked part stays locked.
     """
 
     def __init__(self, cache_bytes: int, on_lock_error: Callable[[OSError], None], *, lock: bool) -> None:
@@ -28,7 +28,7 @@ class Residency:
         self._warmer: Warmer | None = None
 
     def follow(self, database: Database) -> None:
-        """Continue with this file at its current size."""
+        """Switch to `database` if it is a new file, and extend the memory lock to its current size."""
         try:
             if database is not self._database:
                 self._switch_to(database)
@@ -44,7 +44,7 @@ class Residency:
             self._warmer.wait(timeout_s)
 
     def _switch_to(self, database: Database) -> None:
-        # The old file may stay open for its views. Both together need not fit into the limit.
+        # Unlock the old file, which open views may keep mapped, so that only one counts against `ulimit -l`.
         if self._database is not None and self._mapping is not None:
             self._database.while_open(self._mapping.unlock)
         self._database, self._mapping, self._warmer = database, None, None

@@ -1,11 +1,11 @@
-"""Sorts more rows than fit into memory, so that they can be appended to a bucket.
+"""External merge sort for rows that do not fit in memory, so that they can be appended to a bucket.
 
-Rows are collected in *runs*, which are sorted and written to a temporary file in *blocks*. A merge needs one
-or two blocks of each run. When a file has `RUNS_MAX` runs, they are merged into one run of the next file, so
-memory hardly grows with the number of rows: two files take a billion.
+Rows are collected in *runs*, which are sorted and written to a temporary file in *blocks*. A merge holds one
+or two blocks of each run in memory. When a file has `RUNS_MAX` runs, they are merged into a single run in the
+next file. Memory use therefore barely grows with the number of rows: two files can hold a billion.
 
-The files have no name, so neither an error nor a crash leaves them behind. All comparisons are made by
-`list.sort`, in calls of some milliseconds, and each access to a file releases the interpreter lock.
+The files are anonymous, so neither an error nor a crash leaves them behind. All comparisons happen in
+`list.sort` calls of a few milliseconds, and each file access releases the interpreter lock.
 """
 
 import marshal
@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final, Self
 
-# A run of this size is sorted within the processor's cache.
+# A run of this size can be sorted within the CPU cache.
 RUN_ROWS: Final = 16_384
 RUN_BYTES: Final = 8 << 20
 RUNS_MAX: Final = 256
@@ -25,11 +25,11 @@ BLOCK_ROWS: Final = 64
 BLOCK_BYTES: Final = 32 << 10
 
 _LENGTH_BYTES: Final = 4
-_MARSHAL_VERSION: Final = 2  # later ones look for repeated objects, which takes longer
+_MARSHAL_VERSION: Final = 2  # later versions deduplicate objects, which is slower
 
 
 class RowSorter:
-    """Sorts rows, each of which is one byte string: pairs would take twice as long.
+    """Sorts rows that are single byte strings, which is twice as fast as sorting key-value pairs.
 
     Raises:
         OSError: a temporary file cannot be written in `directory`.
@@ -42,7 +42,7 @@ class RowSorter:
         self._runs_max = runs_max
         self._rows: list[bytes] = []
         self._size_bytes = 0
-        self._files: list[_RunFile] = []  # the first one has the shortest runs
+        self._files: list[_RunFile] = []  # ordered by run length, shortest first
 
     def __enter__(self) -> Self:
         return self
@@ -62,7 +62,7 @@ class RowSorter:
             self._write_run(0, [self._take_sorted()])
 
     def pieces(self) -> Iterator[list[bytes]]:
-        """Yield all rows in order, in lists that are not empty. Call it once, after the last `add`."""
+        """Yield all rows in order, in non-empty lists. Call this once, after the last `add`."""
         rows = self._take_sorted()
         if not self._files:
             return iter([rows] if rows else [])
@@ -120,14 +120,14 @@ class _Run:
         self._position = start
         self._end = end
         self._block_rows = 1
-        self._length = b""  # of the next block, which is read with the one before it
+        self._length = b""  # length prefix of the next block, read along with the current one
 
     @property
     def has_blocks(self) -> bool:
         return self._position < self._end
 
     def fill(self) -> None:
-        """Read the next block if less than one is in memory."""
+        """Read the next block if less than a block's worth of rows is in memory."""
         if len(self.rows) >= self._block_rows or not self.has_blocks:
             return
         length = int.from_bytes(self._length or os.pread(self._descriptor, _LENGTH_BYTES, self._position))
@@ -155,11 +155,11 @@ def _encode_blocks(rows: list[bytes]) -> bytes:
 
 
 def _merge(runs: list[_Run]) -> Iterator[list[bytes]]:
-    """Yield the rows of runs in order."""
+    """Merge sorted runs, and yield their rows in order, in lists."""
     while True:
         for run in runs:
             run.fill()
-        # No row that is still in a file is before this one.
+        # Rows up to `bound` can be yielded now, because no row still on disk is smaller.
         bound = min([run.rows[-1] for run in runs if run.has_blocks], default=None)
         rows: list[bytes] = []
         for run in runs:

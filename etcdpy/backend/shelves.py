@@ -1,8 +1,8 @@
-"""Keeps the changes of a large entry without any object that grows with it.
+"""Hold the changes of a large entry in many small dicts (*shelves*), to avoid long pauses.
 
-A dict that grows copies all its items at once, and the garbage collector visits all items of new lists. For a
-million keys, either takes more than 100 ms. So the changes are in small dicts, which the collector leaves
-out because they contain only bytes. Each has a part of the key space, and is sorted when a scan reads it.
+A growing dict copies all its items at once, and the garbage collector visits every item of a new list. For a
+million keys, either takes more than 100 ms. Small dicts resize quickly, and the collector skips them because
+they contain only bytes. Each shelf covers one key range, and is sorted when a scan reads it.
 """
 
 from bisect import bisect_left, bisect_right
@@ -10,30 +10,30 @@ from typing import Final
 
 SHELF_KEYS_MAX: Final = 1024
 
-# Default of look-ups. It is compared by identity, because None is a stored value.
+# Sentinel for a key with no change, compared by identity. None cannot be used because it marks a deletion.
 MISSING: Final = bytes(bytearray(b"missing"))
 
 Changes = dict[bytes, bytes | None]
 
 
 class Shelves:
-    """Changes of one bucket.
+    """The changes of one bucket, partitioned by key range into small dicts.
 
     Attributes:
-        parts: the shelves, in the order of their keys.
+        parts: the dicts (shelves), in key order.
     """
 
     def __init__(self) -> None:
         self.parts: list[Changes] = [{}]
-        self._starts: list[bytes] = []  # the first key of each shelf but the first
+        self._starts: list[bytes] = []  # the first key of each shelf after shelf 0
         self._sorted_number = -1
         self._sorted: list[bytes] = []
 
     def add(self, changes: Changes) -> None:
-        """Add newer changes."""
+        """Add changes, overriding earlier changes to the same keys."""
         keys, starts = sorted(changes), self._starts
         self._sorted_number, high = -1, len(keys)
-        while high:  # the last shelf first, so that it may be split
+        while high:  # go backwards, so that a split does not renumber the remaining shelves
             number = bisect_right(starts, keys[high - 1])
             low = bisect_left(keys, starts[number - 1], 0, high) if number else 0
             shelf = self.parts[number]

@@ -1,11 +1,11 @@
-"""The size that counts towards the quota: what etcd's buckets would occupy in a bbolt file.
+"""The database size that counts toward the quota: what etcd's buckets would occupy in a bbolt file.
 
-LMDB's file is no measure for that. It also has the derived buckets, the pages that their copy-on-write leaves
-free, and whole pages for each value above 2 KB. So the records of KEY are counted as they are written and
-removed. etcd's other buckets have short rows, and count with their pages.
+The size of the LMDB file is not comparable to etcd's. It also includes the derived buckets, the free pages
+left by their copy-on-write, and whole pages for each value above 2 KB. So the KEY bucket's records are
+counted as they are written and removed. etcd's other buckets have short rows and are counted by their pages.
 
-The tally is stored with each transaction, in LMDB's unnamed database. Releases without it ignore that row.
-It names the rows that it was made for, so it is counted again after such a release has changed them.
+The tally is stored with each transaction, in LMDB's unnamed database. Earlier releases ignore that row. It
+includes a fingerprint of the KEY bucket, so it is recomputed after such a release has changed the data.
 """
 
 from struct import Struct
@@ -15,13 +15,13 @@ from zlib import crc32
 from etcdpy.backend.buckets import ETCD_BUCKETS, Bucket
 from etcdpy.backend.long_keys import Row
 
-# bbolt's layout. etcd fills a leaf to 90 %, but with two rows at least.
+# bbolt's page layout. etcd fills a leaf to 90 %, but with at least two rows.
 PAGE_BYTES: Final = 4096
 HEADER_BYTES: Final = 16
 ELEMENT_BYTES: Final = 16
 LEAF_BYTES: Final = PAGE_BYTES * 9 // 10 - HEADER_BYTES
 LEAF_ROWS_MIN: Final = 2
-# etcd's file without keys. The first page of each bucket is part of it.
+# Size of an empty etcd database, which includes the first page of each bucket.
 EMPTY_BYTES: Final = 5 * PAGE_BYTES
 
 _NAME: Final = b"tally"
@@ -30,7 +30,7 @@ _KEY: Final = Bucket.KEY.value
 
 
 def record_bytes(size: int) -> int:
-    """Return what a record with `size` bytes of key and value occupies among others of the same size."""
+    """Return the space per record in a bbolt file whose records all have `size` bytes (key plus value)."""
     element = ELEMENT_BYTES + size
     rows = max(LEAF_ROWS_MIN, LEAF_BYTES // element)
     return _leaf_pages(rows * element) * PAGE_BYTES // rows
@@ -41,11 +41,11 @@ def _leaf_pages(content_bytes: int) -> int:
 
 
 class Tally:
-    """The counted size of one state of a database. A transaction changes a `copy`.
+    """The estimated bbolt size of one database state. Each transaction updates a `copy`.
 
-    Records are counted in two ways, and the lower sum is used. The sum of `record_bytes` is exact when
-    records are removed, but too high where small records fill the gaps beside large ones. The packed size
-    follows bbolt's leaves as records are appended, and shrinks in proportion when they are removed.
+    Records are counted in two ways, and the lower result is used. The sum of `record_bytes` handles removals
+    exactly, but is too high where small records fill the gaps next to large ones. The packed size simulates
+    bbolt's leaves as records are appended, and shrinks proportionally when they are removed.
 
     Attributes:
         peak_bytes: the highest `live_bytes` since the last defragmentation.
@@ -61,12 +61,12 @@ class Tally:
 
     @property
     def key_bytes(self) -> int:
-        """The counted size of the KEY bucket."""
+        """The estimated bbolt size of the KEY bucket."""
         return min(self._records_bytes, self._packed_bytes)
 
     @property
     def live_bytes(self) -> int:
-        """The counted size without free space."""
+        """The estimated bbolt size of the database, excluding free space."""
         return EMPTY_BYTES + self.key_bytes + self._others_bytes
 
     def copy(self) -> "Tally":
@@ -99,13 +99,13 @@ class Tally:
             self._records_bytes = left
 
     def store(self, txn: Any, buckets: list[Any]) -> None:
-        """Complete the tally, and write it as the last change of a transaction."""
+        """Update the size of the other buckets, and write the tally. Call this last in a transaction."""
         self._count_others(txn, buckets)
         sums = (self.peak_bytes, self._records_bytes, self._packed_bytes, self._leaf_bytes, self._leaf_rows)
         txn.put(_NAME, _STORED.pack(*_fingerprint(txn, buckets[_KEY]), *sums))
 
     def load(self, txn: Any, buckets: list[Any]) -> None:
-        """Read the stored tally. If there is none for these records, count them."""
+        """Load the stored tally, or recount the records if it is missing or stale."""
         data = txn.get(_NAME)
         stored = _STORED.unpack(data) if data is not None and len(data) == _STORED.size else ()
         if stored[:2] == _fingerprint(txn, buckets[_KEY]):
@@ -132,6 +132,6 @@ def table_bytes(txn: Any, db: Any) -> int:
 
 
 def _fingerprint(txn: Any, db: Any) -> tuple[int, int]:
-    """Identify the records of KEY by their number and the last one. New ones are only appended."""
+    """Return a fingerprint of the KEY bucket: its record count and the CRC of its last key."""
     with txn.cursor(db) as cursor:
         return int(txn.stat(db)["entries"]), crc32(cursor.key()) if cursor.last() else 0

@@ -1,4 +1,4 @@
-"""The file system that has a directory: its free space, and a part of it that is kept for emergencies."""
+"""Free space on the file system that holds a directory, and a small reserve for when it fills up."""
 
 import os
 import tempfile
@@ -6,12 +6,12 @@ from pathlib import Path
 from threading import Lock
 from typing import Any, Final, NamedTuple
 
-# Enough for the flushes between a full volume and the alarm that stops the writes, unless these are large.
+# Size of the reserve. It covers the flushes (unless large) between the disk filling up and the NOSPACE alarm.
 SPARE_BYTES: Final = 1 << 20
 
 
 class Volume(NamedTuple):
-    """A file system. `available_bytes` is what a process without privileges can still write."""
+    """A file system. `available_bytes` is the free space available to unprivileged processes."""
 
     device: int
     size_bytes: int
@@ -30,7 +30,7 @@ def volume_of(directory: Path) -> Volume | None:
 
 
 class Spare:
-    """Space in a file without a name, which not even a crash leaves behind. Any thread may release it."""
+    """Disk space reserved in an anonymous file, which a crash cannot leak. Any thread may release it."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -38,7 +38,7 @@ class Spare:
         self._lock = Lock()
 
     def take(self) -> None:
-        """Occupy the space, or as much of it as there is."""
+        """Reserve `SPARE_BYTES` of disk space, or as much as is available."""
         with self._lock:
             if self._file is None:
                 try:
@@ -48,7 +48,7 @@ class Spare:
                     return
 
     def release(self) -> bool:
-        """Free the space. Return False if it was not occupied."""
+        """Free the reserved space. Return False if none was reserved."""
         with self._lock:
             file, self._file = self._file, None
         if file is not None:

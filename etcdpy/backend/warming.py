@@ -1,9 +1,9 @@
-"""Keeps a database file in the page cache, so that the event loop does not wait for the disk.
+"""Keep a database file in the page cache, so that the event loop does not wait for the disk.
 
-With the kernel's read-ahead, each page fault of the event loop reads up to megabytes that it does not need.
-Without it, a scan reads the file page by page. So read-ahead is off, and a thread reads the file in order:
-when it is opened, and again when page faults show that the cache has lost it. A file that does not fit into
-the cache cannot be warmed, and keeps read-ahead for its scans.
+With kernel read-ahead, each page fault on the event loop reads up to megabytes of unneeded data. Without it,
+a scan reads the file one page at a time. So read-ahead is turned off, and a thread *warms* the cache by
+reading the file sequentially: when it is opened, and again when page faults show that it was evicted. A file
+that does not fit in the cache cannot be warmed, so it keeps read-ahead.
 """
 
 import os
@@ -14,23 +14,24 @@ from typing import Final
 
 from etcdpy.backend.mapping import Mapping
 
-# Closing the database waits for one chunk.
+# Bytes read per system call. Closing the database has to wait for at most one such read.
 CHUNK_BYTES: Final = 4 << 20
-# After so many successive chunks from the cache, `wait` returns.
+# `wait` returns early once this many consecutive chunks were already in the page cache.
 CACHED_CHUNKS_MIN: Final = 16
 CHECK_INTERVAL_S: Final = 0.2
-# Page faults that read the disk between two checks. A scan of a cold file has more, also on a rotating disk.
+# Major page faults per check above which the file is warmed again. A scan of a cold file exceeds this even on
+# a rotating disk.
 FAULTS_MAX: Final = 16
-# Pause after a repeated pass, as a multiple of its duration. Other programs may need the cache too.
+# Pause after re-reading the file, as a multiple of the time that took. Other programs may need the cache too.
 PAUSE_RATIO: Final = 4
 
 
 class Warmer:
-    """The thread that warms one file.
+    """The thread that keeps one file in the page cache.
 
     Args:
         descriptor: the file. It must stay open until `stop` returns.
-        cache_bytes: size of the largest file that is warmed.
+        cache_bytes: larger files are not warmed.
     """
 
     def __init__(self, descriptor: int, mapping: Mapping, cache_bytes: int) -> None:
@@ -43,7 +44,7 @@ class Warmer:
         self._worker.start()
 
     def wait(self, timeout_s: float) -> None:
-        """Wait until the file is read, or is found in the cache."""
+        """Wait until the file has been read into the page cache, or appears to be cached already."""
         self._warm.wait(timeout_s)
 
     def stop(self) -> None:
@@ -56,7 +57,7 @@ class Warmer:
                 self._mapping.set_read_ahead(is_enabled=False)
                 self._keep_warm()
         except OSError:
-            pass  # the reads that need a damaged part report it
+            pass  # an I/O error is reported later, by the read that needs the data
         finally:
             self._mapping.set_read_ahead(is_enabled=True)
             self._warm.set()
@@ -76,7 +77,7 @@ class Warmer:
             faults = _usage().ru_majflt
 
     def _read_file(self) -> None:
-        """Read the file into the cache. Sending it to the null device copies nothing."""
+        """Read the file into the page cache, using `sendfile` to the null device to avoid copying."""
         cached_chunks = 0
         with open(os.devnull, "wb") as null:
             for offset in range(0, os.fstat(self._descriptor).st_size, CHUNK_BYTES):
@@ -84,7 +85,8 @@ class Warmer:
                     return
                 blocks = _usage().ru_inblock
                 os.sendfile(null.fileno(), self._descriptor, offset, CHUNK_BYTES)
-                # The kernel reads ahead of this thread, so single chunks of a cold file are cached too.
+                # Count only consecutive hits, because kernel read-ahead also caches some chunks of a cold
+                # file.
                 cached_chunks = cached_chunks + 1 if _usage().ru_inblock == blocks else 0
                 if cached_chunks == CACHED_CHUNKS_MIN:
                     self._warm.set()

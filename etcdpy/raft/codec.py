@@ -1,12 +1,12 @@
 """Convert the dataclasses of `messages` to raftpb bytes and back.
 
-Encoding is written by hand, because the bytes must be those that etcd writes: a message contains every number
-even if it is zero. Protobuf does that only field by field, and four times slower. An entry is encoded once,
-and the WAL and all peers use the same bytes.
+Encoding is hand-written because the bytes must match etcd's, which include every numeric field even if it is
+zero. The protobuf library can do that only by setting each field, which is four times slower. An entry is
+encoded once, and the WAL and all peers share the bytes.
 
-Usual entries and messages are decoded by `fast_decoding`, the others by protobuf. `check_message` then checks
-what a decoder cannot know, for example that the entries of an append are consecutive. Violations raise
-`MalformedMessage`, so the core may use assertions.
+`fast_decoding` decodes common entries and messages, and protobuf decodes the rest. `check_message` then
+validates the content, for example that the entries of an append are consecutive. It raises
+`MalformedMessage`, so the core can rely on assertions.
 """
 
 from collections.abc import Callable, Iterable
@@ -39,13 +39,13 @@ from .messages import (
 )
 
 NUMBER_MAX: Final = 1 << 63
-"""Limit for decoded terms and indexes: counting on from a number near 2**64 would overflow."""
+"""Upper limit for decoded terms and indexes, so that incrementing them cannot overflow 64 bits."""
 
 _Parsed = TypeVar("_Parsed")
 
 # Looking up a byte is faster than formatting it.
 _BYTES: Final = tuple(bytes((value,)) for value in range(256))
-# The same few member ids are in all messages, and numbers of 64 bits are slow to encode.
+# Cached because all messages carry the same few member ids, and 64-bit varints are slow to encode.
 _encode_id: Final = lru_cache(64)(encode_varint)
 
 
@@ -53,10 +53,10 @@ _encode_id: Final = lru_cache(64)(encode_varint)
 
 
 def encode_entries(entries: Iterable[Entry]) -> int:
-    """Encode the entries whose `encoded` is empty. Return the size of all encoded entries.
+    """Fill in `encoded` for the entries that lack it. Return the total encoded size of all entries.
 
-    Consecutive entries have the same type, term and high bits of the index. These bytes are encoded once for
-    all of them, which makes a batch of a thousand entries cheap.
+    Consecutive entries usually share their type, term and high index bits. Those bytes are encoded only once,
+    which makes large batches cheap.
     """
     type_, term, high = -1, -1, -1
     head = tail = b""
@@ -119,7 +119,7 @@ def encode_hard_state(state: HardState) -> bytes:
 
 @lru_cache(maxsize=1)
 def _encode_term_and_vote(term: int, vote: int) -> bytes:
-    """Return the hard state up to the commit index. It stays the same until the next election."""
+    """Encode the part of the hard state before the commit index, which changes only in elections."""
     return b"\x08%b\x10%b\x18" % (encode_varint(term), encode_varint(vote))
 
 
@@ -251,14 +251,14 @@ def _parse(parse: Callable[[bytes], _Parsed], data: bytes) -> _Parsed:
 
 
 def _refuse_unknown(parsed: PbMessage, number: int) -> None:
-    """Refuse an unknown value of an enum field, which protobuf would replace by the default."""
+    """Reject an unknown value in enum field `number`, which protobuf would replace with the default."""
     unknown = UnknownFieldSet(parsed)
     if any(unknown[position].field_number == number for position in range(len(unknown))):
         raise MalformedMessage(f"unknown type of {parsed.DESCRIPTOR.name}")
 
 
 def _entry(parsed: raft_pb2.Entry) -> Entry:
-    if not parsed.HasField("Type"):  # a normal entry of etcd 3.7, or one of an unknown type
+    if not parsed.HasField("Type"):  # a normal entry from etcd 3.7, or an unknown entry type
         _refuse_unknown(parsed, 1)
     return Entry(parsed.Term, parsed.Index, ENTRY_TYPES[parsed.Type], parsed.Data)
 
@@ -290,17 +290,17 @@ _ONE_ENTRY: Final = frozenset({MessageType.READ_INDEX, MessageType.READ_INDEX_RE
 def check_message(message: Message) -> None:
     """Raise `MalformedMessage` if no correct member would send the message.
 
-    Also for messages from other members that were decoded elsewhere.
+    Code that decodes peer messages without `decode_message` must call this too.
     """
     kind = message.type
     if message.from_ == 0:
         if kind is MessageType.HEARTBEAT and message.to == 0:
-            return  # keeps a connection alive; it is not for the raft member
+            return  # a connection keepalive, not addressed to Raft
         raise MalformedMessage(f"{kind.name} without a sender")
     if message.term >= NUMBER_MAX or message.index >= NUMBER_MAX:
         raise MalformedMessage(f"{kind.name}: term {message.term} or index {message.index} out of range")
     if message.term == 0 and kind not in _WITHOUT_TERM:
-        raise MalformedMessage(f"{kind.name} without a term")  # no rule about terms applies to term 0
+        raise MalformedMessage(f"{kind.name} without a term")  # term 0 would bypass the term checks
     if kind is MessageType.APP:
         _check_append(message)
     elif kind is MessageType.SNAP:

@@ -1,7 +1,7 @@
-"""Configuration changes: one member at a time, or several through a joint configuration (thesis 4).
+"""Configuration changes: one member at a time, or several through a joint configuration (Raft thesis 4).
 
-A change is made on a copy, which the core installs after it was checked. `IllegalConfChange` leaves the
-current configuration as it is.
+A change is applied to a copy and validated before the core installs it, so `IllegalConfChange` leaves the
+current configuration untouched.
 """
 
 from collections.abc import Sequence
@@ -33,7 +33,7 @@ def change_configuration(
 
 
 def as_v2(change: ConfChange | ConfChangeV2) -> ConfChangeV2:
-    """Convert a change to its general form."""
+    """Return the change as a `ConfChangeV2`."""
     if isinstance(change, ConfChangeV2):
         return change
     return ConfChangeV2([ConfChangeSingle(change.type, change.node_id)], context=change.context)
@@ -73,14 +73,14 @@ def _apply(tracker: ProgressTracker, changes: Sequence[ConfChangeSingle], last_i
     for change in changes:
         id_ = change.node_id
         if id_ == 0:
-            continue  # the server sets id 0 in a change that it has refused
+            continue  # the server cancels a rejected change by setting its id to 0
         if change.type is ConfChangeType.ADD_NODE:
             _make_voter(tracker, id_, last_index)
         elif change.type is ConfChangeType.ADD_LEARNER_NODE:
             _make_learner(tracker, id_, last_index)
         elif change.type is ConfChangeType.REMOVE_NODE:
             _remove(tracker, id_)
-        # UPDATE_NODE changes addresses, which raft does not know.
+        # UPDATE_NODE only changes addresses, which Raft does not track.
     if had_voters and not tracker.voters:
         raise IllegalConfChange("the last voter cannot be removed")
 

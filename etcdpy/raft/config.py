@@ -20,13 +20,13 @@ class Config:
     heartbeat_ticks: int = 1
     pre_vote: bool = True
     check_quorum: bool = True
-    message_bytes_max: int = MIB  # entries in one append message; a larger entry is sent alone
-    inflight_messages_max: int = 512  # append messages to one follower without a response
-    inflight_bytes_max: int = 0  # the same in bytes; 0: no limit
-    committed_bytes_max: int = MIB  # committed entries in one Ready; limits how long one apply step takes
-    uncommitted_bytes_max: int = 0  # proposals of a leader that are not committed; 0: no limit
-    has_compacted_entries: bool = False  # whether the caller may still have them, for followers that lag
-    trace: Callable[[str, Mapping[str, object]], None] | None = None  # receives events and their facts
+    message_bytes_max: int = MIB  # entry bytes per append message; a larger entry is sent alone
+    inflight_messages_max: int = 512  # unacknowledged append messages per follower
+    inflight_bytes_max: int = 0  # unacknowledged entry bytes per follower; 0 means no limit
+    committed_bytes_max: int = MIB  # committed entry bytes per Ready; bounds the time of an apply step
+    uncommitted_bytes_max: int = 0  # uncommitted proposal bytes on a leader; 0 means no limit
+    has_compacted_entries: bool = False  # the caller can supply compacted entries for lagging followers
+    trace: Callable[[str, Mapping[str, object]], None] | None = None  # called with each event and its fields
 
     def __post_init__(self) -> None:
         assert self.id > 0, self.id

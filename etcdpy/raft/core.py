@@ -1,14 +1,14 @@
-"""State of one raft member, and the rules that are common to all roles.
+"""State of one Raft member, and the rules that are common to all roles.
 
-`Core.step` first applies the rules about terms, which may drop a message, respond to it, or make this member
-a follower. Then it calls the handler of the current role for the type of the message. The handlers are
-functions in `follower`, `election` and `leader`. A role ignores types for which it has no handler.
+`Core.step` first checks the message's term, which may drop the message, trigger a response, or make this
+member a follower. It then calls the current role's handler for the message type. The handlers are functions
+in `follower`, `election` and `leader`. A role ignores message types for which it has no handler.
 
-Output is collected: messages to send in `messages`, confirmed reads in `read_states`, and in the log the
-entries that are not saved or newly committed. `RawNode.ready` returns all of it.
+Output accumulates until `RawNode.ready` collects it: outgoing messages in `messages`, confirmed reads in
+`read_states`, and unsaved or newly committed entries in the log.
 
-The member's own vote counts only once it is saved, like the votes of others. Until then it waits in
-`own_votes`. In the same way its own copy of an entry counts only up to `Log.stable`.
+Like any other vote, the member's own vote counts only once it is persisted; until then it waits in
+`own_votes`. Likewise, its own copy of the log counts toward a quorum only up to `Log.stable`.
 """
 
 from collections.abc import Callable
@@ -43,7 +43,7 @@ Handler = Callable[["Core", Message], None]
 
 
 class Core:
-    """One member. The modules of the roles use its attributes; other packages use `RawNode`."""
+    """State of one Raft member. The role modules access its attributes; other packages use `RawNode`."""
 
     def __init__(
         self,
@@ -59,11 +59,11 @@ class Core:
         if hard_state.commit > self.log.last_index:
             raise LogDiverged(f"commit {hard_state.commit} is beyond the log's end {self.log.last_index}")
         self.log.committed = max(hard_state.commit, snapshot.index)
-        self.snapshot = snapshot  # the newest one, sent to followers whose next entries are compacted
+        self.snapshot = snapshot  # the newest snapshot, for followers that need compacted entries
         self.restore_configuration(conf_state)
 
-        # A crash after saving entries and before saving their term leaves a lower term on disk. Entering a
-        # higher term is always allowed; a term below that of the log is not.
+        # A crash between saving entries and saving their term leaves a stale term on disk. Raising the term
+        # is always safe, and it must never be lower than the term of the last entry.
         self.term = max(hard_state.term, self.log.last_term)
         self.vote = hard_state.vote if self.term == hard_state.term else 0
 
@@ -71,22 +71,22 @@ class Core:
         self.leader = 0
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
-        self.election_timeout = 0  # random, changed by each reset
+        self.election_timeout = 0  # randomized on each reset
 
-        # Candidates.
+        # Candidate state.
         self.votes: dict[int, bool] = {}
         self.own_votes: list[Message] = []
         self.early = early_election.EarlyElection()
 
-        # Leaders.
+        # Leader state.
         self.transferee = 0
         self.has_sent_timeout_now = False
-        self.transfer_elapsed = 0  # a timer of its own, so that transfers do not postpone CheckQuorum
+        self.transfer_elapsed = 0  # a separate timer, so that transfers do not postpone CheckQuorum
         self.pending_conf_index = 0  # until this index is applied, configuration changes are refused
         self.uncommitted_bytes = 0
-        self.lagging: list[int] = []  # followers that wait for compacted entries from the caller
+        self.lagging: list[int] = []  # followers that need compacted entries from the caller
         self.reads = ReadQueue()
-        self.postponed_reads: list[Message] = []  # requested before the first commit of this term
+        self.postponed_reads: list[Message] = []  # reads received before this term's first commit
 
         # Output.
         self.messages: list[Message] = []
@@ -120,9 +120,9 @@ class Core:
             handler(self, message)
 
     def _check_term(self, message: Message) -> bool:
-        """Apply the rules about terms (paper 5.1). Return whether the message still has to be handled.
+        """Apply the term rules (Raft paper 5.1). Return whether the message should be processed further.
 
-        It then has this member's term. Only a pre-vote and its granted response may have a higher one.
+        If so, its term equals this member's. Only a pre-vote request or grant may have a higher term.
         """
         if message.term > self.term:
             return self._handle_higher_term(message)
@@ -139,25 +139,25 @@ class Core:
             and self._has_leader_lease()
             and not early_election.overrides_lease(self, message)
         ):
-            # This member has a live leader, so the candidate was disconnected or removed (thesis 4.2.3).
+            # This member has a live leader, so the candidate was partitioned or removed (Raft thesis 4.2.3).
             self.trace("ignored_vote", candidate=message.from_, candidate_term=message.term)
             return False
         if kind is MessageType.PRE_VOTE or (kind is MessageType.PRE_VOTE_RESP and not message.reject):
-            return True  # a pre-vote does not change terms
+            return True  # a pre-vote does not change the term
         self.become_follower(message.term, message.from_ if kind in LEADER_TYPES else 0)
         return True
 
     def _handle_lower_term(self, message: Message) -> None:
         kind = message.type
         if kind is MessageType.PRE_VOTE:
-            # A candidate with a longer log but a lower term has to learn the current term, or no member
-            # might ever win.
+            # Send the current term to the candidate. Otherwise a candidate with a longer log but a lower term
+            # could leave the cluster unable to elect any leader.
             self.send(Message(MessageType.PRE_VOTE_RESP, to=message.from_, term=self.term, reject=True))
         elif kind in (MessageType.APP, MessageType.HEARTBEAT) and (
             self.config.check_quorum or self.config.pre_vote
         ):
-            # With pre-vote or CheckQuorum this member does not campaign against a stale leader, which would
-            # never learn of the higher term. The response carries it.
+            # With pre-vote or CheckQuorum, this member does not campaign against a stale leader, so that
+            # leader would never see the higher term. Send the term in a response.
             self.send(Message(MessageType.APP_RESP, to=message.from_))
 
     def _has_leader_lease(self) -> bool:
@@ -187,7 +187,7 @@ class Core:
         self.trace("became_follower", leader=leader_id)
 
     def become_pre_candidate(self) -> None:
-        """Start a pre-vote, which changes neither the term nor the vote (thesis 9.6)."""
+        """Start a pre-vote, which changes neither the term nor the vote (Raft thesis 9.6)."""
         assert self.role is not Role.LEADER, self.term
         self.role = Role.PRE_CANDIDATE
         self.early.reset()
@@ -212,8 +212,8 @@ class Core:
         own = self.tracker.progress_by_id[self.id]
         own.become_replicate()
         own.is_active = True
-        # The uncommitted entries of earlier leaders may contain a configuration change, so the last entry is
-        # treated as one.
+        # Uncommitted entries from earlier leaders may include a configuration change, so assume that the last
+        # entry is one.
         self.pending_conf_index = self.log.last_index
         self.log.append([Entry(self.term, self.log.last_index + 1)])
         self.trace("became_leader", last_index=self.log.last_index)
@@ -245,18 +245,18 @@ class Core:
 
     @property
     def is_promotable(self) -> bool:
-        """Whether this member may campaign: it is a voter, and no received snapshot waits to be saved."""
+        """Whether this member may campaign: it is a voter and has no unsaved snapshot from a leader."""
         return self.tracker.is_voter(self.id) and self.log.pending_snapshot is None
 
     def switch_configuration(self, tracker: ProgressTracker) -> None:
-        """Install the configuration of an applied change."""
+        """Install the configuration that results from an applied change."""
         self.tracker = tracker
         self.trace("changed_membership", conf_state=tracker.conf_state())
         if self.role is Role.LEADER:
             leader.configuration_changed(self)
 
     def restore_configuration(self, conf_state: ConfState) -> None:
-        """Install a stored configuration: at the start, or from a snapshot that has replaced the log."""
+        """Install a stored configuration, at startup or after a snapshot has replaced the log."""
         self.tracker = ProgressTracker.from_conf_state(self._new_inflights, conf_state, self.log.last_index)
 
     def _new_inflights(self) -> Inflights:

@@ -1,13 +1,15 @@
-"""Elections before the election timeout, when the caller reports that the leader's process is gone.
+"""Early elections: replace a leader whose process has exited, without waiting for the election timeout.
 
-The followers take turns, in the order of their ids, to send a pre-vote with the context `CAMPAIGN_EARLY`.
-They stay followers meanwhile, so a false report changes nothing. A member votes before its election timeout
-only for such a request, and only if it has the same report. etcd does not know the context: it treats the
-request like any other, and its own candidates get no early votes.
+When the caller reports that the leader is gone, the followers take turns, in id order, to send a pre-vote
+with the context `CAMPAIGN_EARLY`. They remain followers meanwhile, so a false report is harmless. A member
+votes before its election timeout only if the request has that context and its own caller has also reported
+the leader gone. etcd ignores the context: it treats the request like any other, and its candidates get no
+early votes.
 
-A leader that only looks dead may act as the leader for two more election timeouts, and those of etcd and of
-earlier releases renew leases for that long. The winner has to allow for that (`RawNode.is_elected_early`). So
-that no successor comes too soon, it postpones a transfer of its leadership by one election timeout.
+A leader that is wrongly presumed dead may keep acting as leader for two more election timeouts. If it runs
+etcd or an earlier etcdpy release, it also renews leases during that time. The new leader must allow for this
+(`RawNode.is_elected_early`). It also postpones leadership transfers by one election timeout, so that its
+successor cannot take over too soon.
 """
 
 from __future__ import annotations
@@ -19,19 +21,19 @@ from .messages import CAMPAIGN_EARLY, CAMPAIGN_TRANSFER, Message, MessageType, R
 if TYPE_CHECKING:
     from .core import Core
 
-# After it has granted a pre-vote, a member leaves so many ticks to that candidate.
+# Ticks for which a member holds back its own early pre-vote after granting another candidate's.
 YIELD_TICKS: Final = 2
 
 
 class EarlyElection:
-    """What one member knows about an early election.
+    """One member's state in an early election.
 
     Attributes:
-        is_leader_gone: the caller's report about the present leader.
-        is_polling: whether this member counts the responses to its early pre-vote.
-        is_candidate: whether this member has campaigned for the present term early, or for a transfer.
-        guard_ticks: ticks until the election timeout that an early election cuts short would have passed.
-        postponed_transfer: a request for a transfer that waits for `guard_ticks`.
+        is_leader_gone: whether the caller has reported that the current leader is gone.
+        is_polling: whether this member is counting responses to its early pre-vote.
+        is_candidate: whether its campaign for the current term was an early election or a transfer.
+        guard_ticks: ticks left of the election timeout that the early election skips.
+        postponed_transfer: a leadership transfer request that waits for `guard_ticks` to reach zero.
     """
 
     def __init__(self) -> None:
@@ -49,14 +51,14 @@ class EarlyElection:
         self.turn = self.yield_ticks = 0
 
     def reset(self) -> None:
-        """Begin a new term or role. The guard outlasts both."""
+        """Reset the state for a new term or role. `guard_ticks` keeps counting down."""
         self.leader_found()
         self.is_candidate = False
         self.postponed_transfer = None
 
 
 def report(core: Core, is_leader_gone: bool) -> None:
-    """Record whether the leader is gone. After the election timeout, the usual rules apply."""
+    """Record whether the leader is gone. The report is ignored once the election timeout has passed."""
     early, ticks_left = core.early, core.config.election_ticks - core.election_elapsed
     has_leader = core.role is Role.FOLLOWER and core.leader != 0
     if is_leader_gone and has_leader and core.config.pre_vote and ticks_left > 0:
@@ -67,7 +69,7 @@ def report(core: Core, is_leader_gone: bool) -> None:
 
 
 def take_turn(core: Core) -> bool:
-    """Count a tick. Return whether this member may send an early pre-vote now."""
+    """Advance by one tick. Return whether it is this member's turn to send an early pre-vote."""
     early = core.early
     if not early.is_leader_gone:
         return False
@@ -80,17 +82,18 @@ def take_turn(core: Core) -> bool:
 
 
 def overrides_lease(core: Core, request: Message) -> bool:
-    """Return whether a vote request is handled before the election timeout, because the leader is gone."""
+    """Return whether a vote request may bypass the leader lease because the leader is gone."""
     return request.context == CAMPAIGN_EARLY and core.early.is_leader_gone
 
 
 def ignores(core: Core, request: Message) -> bool:
-    """Return whether a vote request gets no response because of an early election."""
+    """Return whether a vote request must be ignored because of an early election."""
     early = core.early
     if request.context != CAMPAIGN_EARLY:
-        # A failed early election leaves members without a leader. That must not help other candidates.
+        # A failed early election leaves members without a leader. Regular candidates must still wait for the
+        # election timeout.
         return early.guard_ticks > 0 and request.context != CAMPAIGN_TRANSFER
-    # Of two members with the same log that poll at the same time, the first in the order wins.
+    # If two members with equal logs send early pre-votes at the same time, the lower id wins.
     return (
         early.is_polling
         and request.type is MessageType.PRE_VOTE
@@ -100,6 +103,6 @@ def ignores(core: Core, request: Message) -> bool:
 
 
 def yield_turn(core: Core) -> None:
-    """Stop polling, after this member has granted an early pre-vote."""
+    """Suspend this member's own early pre-vote after it has granted another candidate's."""
     core.early.is_polling = False
     core.early.yield_ticks = YIELD_TICKS

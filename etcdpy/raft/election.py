@@ -1,8 +1,8 @@
-"""Elections: campaigns of a member without a leader, and votes for other candidates.
+"""Elections: campaigning when there is no leader, and voting for other candidates.
 
-With pre-vote, a campaign has two rounds. In the first one the other members say how they would vote in the
-next term, which no member enters yet. Only a candidate that would win starts the second, real one (thesis
-9.6). So a member that was disconnected does not return with a high term and depose a working leader.
+With pre-vote, a campaign has two rounds. In the first, members report how they would vote in the next term,
+without entering that term. Only a candidate that would win starts the real election (Raft thesis 9.6). This
+keeps a partitioned member from returning with a high term and deposing a healthy leader.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Campaign(Enum):
-    """Kinds of campaign: pre-vote, real vote, real vote at the leader's request, early real vote."""
+    """Kinds of campaign: pre-vote, regular election, leadership transfer and early election."""
 
     PRE_ELECTION = 1
     ELECTION = 2
@@ -34,7 +34,7 @@ _RESPONSE_TO: Final = {
 
 
 def tick(core: Core) -> None:
-    """Start a campaign after an election timeout. Used by all roles but the leader."""
+    """Advance the election timer of a non-leader, and start a campaign when it expires."""
     core.election_elapsed += 1
     if core.election_elapsed >= core.election_timeout and core.is_promotable:
         core.election_elapsed = 0
@@ -71,14 +71,14 @@ def _may_campaign(core: Core) -> bool:
     if core.role is Role.LEADER or not core.is_promotable:
         return False
     if core.log.has_conf_change(core.log.applied + 1, core.log.committed):
-        # The votes would be counted by an outdated configuration.
+        # The votes would be counted against an outdated configuration.
         core.trace("campaign_refused", reason="unapplied configuration change")
         return False
     return True
 
 
 def _poll_early(core: Core) -> None:
-    """Send an early pre-vote. This member stays a follower until it has won it."""
+    """Send an early pre-vote. This member remains a follower until a quorum grants it."""
     core.early.is_polling = True
     core.votes = {}
     _request_votes(core, MessageType.PRE_VOTE, core.term + 1, CAMPAIGN_EARLY)
@@ -100,13 +100,13 @@ def _request_votes(core: Core, type_: MessageType, term: int, context: bytes = b
         core.send(Message(type_, to=id_, term=term, index=last_index, log_term=last_term, context=context))
 
 
-# ---- votes for others
+# ---- voting
 
 
 def handle_vote_request(core: Core, message: Message) -> None:
     """Respond to VOTE and PRE_VOTE, in any role.
 
-    A learner votes too: it may not know yet that it is a voter.
+    Learners vote too, because a learner may have been promoted without having applied the change yet.
     """
     is_real = message.type is MessageType.VOTE
     may_vote = (
@@ -115,8 +115,8 @@ def handle_vote_request(core: Core, message: Message) -> None:
         or (not is_real and message.term > core.term)
     )
     granted = may_vote and core.log.is_up_to_date(message.index, message.log_term)
-    # A granted response has the candidate's term. For a pre-vote this member's term may be lower, and the
-    # candidate would drop the response as outdated.
+    # A grant carries the candidate's term. In a pre-vote this member's own term may be lower, and the
+    # candidate would drop a response with that term as stale.
     term = message.term if granted else core.term
     core.send(Message(_RESPONSE_TO[message.type], to=message.from_, term=term, reject=not granted))
     core.trace("answered_vote", candidate=message.from_, real=is_real, granted=granted)
@@ -143,9 +143,9 @@ def _handle_vote_response(core: Core, message: Message) -> None:
 
 
 def _handle_timeout_now(core: Core, message: Message) -> None:
-    """Take over the leadership at the leader's request.
+    """Start an election at the leader's request, for a leadership transfer.
 
-    No pre-vote: the leader knows that the log is complete.
+    The pre-vote is skipped because the leader has verified that this member's log is up to date.
     """
     start(core, Campaign.TRANSFER)
 

@@ -1,4 +1,4 @@
-"""Errors of the raft package. Mistakes in our own code are assertions instead."""
+"""Errors of the raft package. Internal bugs raise `AssertionError` instead."""
 
 
 class RaftError(Exception):
@@ -6,11 +6,11 @@ class RaftError(Exception):
 
 
 class ProposalDropped(RaftError):
-    """The proposal cannot be taken now: no leader, a leadership transfer, or too many uncommitted bytes."""
+    """A proposal was rejected: no leader, a leadership transfer, or too many uncommitted bytes."""
 
 
 class MalformedMessage(RaftError):
-    """A message or its encoding is one that no correct raft member sends."""
+    """A message is invalid or badly encoded; no correct Raft member would send it."""
 
 
 class IllegalConfChange(RaftError):
@@ -20,6 +20,6 @@ class IllegalConfChange(RaftError):
 class LogDiverged(RaftError):
     """The log contradicts what a quorum has committed, so this member must stop.
 
-    The usual cause is a member that was started again under its old id without its data. The leader then
-    reports entries as committed that the member once acknowledged and no longer has.
+    The usual cause is a member that was restarted with its old id but without its data. The leader then
+    reports entries as committed that the member once acknowledged but no longer has.
     """

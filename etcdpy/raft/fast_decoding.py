@@ -1,8 +1,8 @@
-"""Fast path for the entries and messages that members send all the time: decodes them without protobuf.
+"""Fast path that decodes the most common entries and messages without protobuf.
 
-A protobuf message costs a call for each field that is read. The decoders return None for everything unusual,
-such as a snapshot, an unknown field or malformed bytes. `codec` then uses protobuf, which has to give the
-same results; `tests/raft/test_raft_codec.py` compares the two.
+Reading a field of a protobuf message costs a function call, which these decoders avoid. They return None for
+anything unusual, such as a snapshot, an unknown field or malformed bytes, and `codec` falls back to protobuf.
+Both paths must give the same results; `tests/raft/test_raft_codec.py` compares them.
 """
 
 from typing import Final
@@ -34,7 +34,7 @@ _VOTE: Final = 13 << 3
 
 
 def fast_decode_entry(data: bytes, position: int, end: int) -> Entry | None:
-    """Decode the entry in `data[position:end]`, or return None if it needs the general path."""
+    """Decode the entry in `data[position:end]`, or return None if protobuf has to decode it."""
     entry = Entry(0, 0)
     try:
         while position < end:
@@ -57,7 +57,7 @@ def fast_decode_entry(data: bytes, position: int, end: int) -> Entry | None:
 
 
 def fast_decode_message(data: bytes) -> Message | None:
-    """Decode a message, or return None if it needs the general path."""
+    """Decode a message, or return None if protobuf has to decode it."""
     entries: list[Entry] = []
     message = Message(MessageType.HUP, entries=entries)
     position, end = 0, len(data)
@@ -108,7 +108,7 @@ def _set_number(message: Message, tag: int, number: int) -> None:
 
 
 def _decode_unsigned(data: bytes, offset: int) -> tuple[int, int]:
-    """Return the uint64 at `offset` and the offset after it. Its varint must be as short as possible."""
+    """Return the uint64 at `offset` and the offset after it. The varint must be minimally encoded."""
     if data[offset] < 128:
         return data[offset], offset + 1
     number, offset = decode_varint(data, offset)

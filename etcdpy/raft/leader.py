@@ -1,7 +1,7 @@
 """Leader: proposals, replication, commitment, linearizable reads, heartbeats and leadership transfer.
 
-`maybe_commit` has the commit rule. Members are visited in ascending order of id, so that a run can be
-replayed.
+`maybe_commit` implements the commit rule. Members are visited in ascending id order, so that runs are
+deterministic.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     from .core import Core, Handler
 
-# Messages with compacted entries to one follower without a response. Each is read when it is needed.
+# Maximum unacknowledged messages with compacted entries per follower. The entries are read on demand.
 COMPACTED_INFLIGHT_MAX: Final = 8
 
 
@@ -38,7 +38,7 @@ def propose(core: Core, datas: Sequence[bytes]) -> None:
     """Append a batch of normal entries and send them to the followers.
 
     Raises:
-        ProposalDropped: the leader cannot take them now.
+        ProposalDropped: the leader cannot accept proposals now.
     """
     _check_proposal(core, datas)
     term, normal = core.term, EntryType.NORMAL
@@ -50,7 +50,7 @@ def propose(core: Core, datas: Sequence[bytes]) -> None:
 
 def _handle_propose(core: Core, message: Message) -> None:
     """Append proposals forwarded by a follower, and this member's own configuration changes."""
-    # All changes are decoded first: malformed ones raise before anything is changed.
+    # Decode all configuration changes first, so that a malformed one raises before any state changes.
     changes = [None if one.type is EntryType.NORMAL else codec.conf_change_of(one) for one in message.entries]
     _check_proposal(core, [one.data for one in message.entries])
     entries = []
@@ -61,7 +61,7 @@ def _handle_propose(core: Core, message: Message) -> None:
         if change is not None:
             refusal = _conf_change_refusal(core, as_v2(change))
             if refusal:
-                # As in etcd, an entry without effect is appended instead of a refused change.
+                # As in etcd, a rejected configuration change is replaced with a no-op entry.
                 core.trace("refused_conf_change", reason=refusal)
                 type_, data = EntryType.NORMAL, b""
             else:
@@ -72,7 +72,7 @@ def _handle_propose(core: Core, message: Message) -> None:
 
 
 def _check_proposal(core: Core, datas: Sequence[bytes]) -> None:
-    """Raise `ProposalDropped` if the leader cannot take proposals, and count their bytes as uncommitted."""
+    """Count the proposals' bytes as uncommitted, or raise `ProposalDropped` if they cannot be accepted."""
     if core.id not in core.tracker.progress_by_id:
         raise ProposalDropped("this leader was removed from the configuration")
     if core.transferee != 0:
@@ -80,7 +80,7 @@ def _check_proposal(core: Core, datas: Sequence[bytes]) -> None:
     bytes_max = core.config.uncommitted_bytes_max
     if bytes_max:
         size = sum(map(len, datas))
-        # The first proposal and empty ones are always taken, whatever the limit.
+        # The limit does not apply to empty proposals, or while nothing is uncommitted.
         if core.uncommitted_bytes > 0 and size > 0 and core.uncommitted_bytes + size > bytes_max:
             raise ProposalDropped(f"{core.uncommitted_bytes} bytes are not committed yet")
         core.uncommitted_bytes += size
@@ -116,16 +116,16 @@ def maybe_leave_joint(core: Core) -> None:
 
 
 def maybe_commit(core: Core) -> bool:
-    """Advance the commit index to what a quorum has saved. Return whether it changed.
+    """Advance the commit index to the last entry that a quorum has saved. Return whether it changed.
 
-    Only an entry of the current term is committed by counting; all entries before it are then committed too
-    (paper 5.4.2). The leader's own copy counts once it is saved.
+    Only entries of the current term are committed by counting replicas; earlier entries are committed with
+    them (Raft paper 5.4.2). The leader's own copy counts once it is saved.
     """
     index = core.tracker.committed_index()
     if index <= core.log.committed or core.log.term_at(index) != core.term:
         return False
     core.log.commit_to(index)
-    if core.postponed_reads:  # only before the first commit of a term
+    if core.postponed_reads:  # non-empty only at the first commit of a term
         postponed, core.postponed_reads = core.postponed_reads, []
         for request in postponed:
             _confirm_read(core, request)
@@ -133,7 +133,7 @@ def maybe_commit(core: Core) -> bool:
 
 
 def configuration_changed(core: Core) -> None:
-    """Adapt to a new configuration: its quorum may be smaller, and new members have no entries yet."""
+    """Commit and replicate after a configuration change, which may shrink the quorum or add members."""
     assert core.role is Role.LEADER, core.role
     if maybe_commit(core):
         broadcast_append(core)
@@ -205,7 +205,7 @@ def _send_append(core: Core, to: int, progress: Progress, previous_term: int, en
 
 
 def next_lagging(core: Core) -> tuple[int, int] | None:
-    """Return a follower that waits for compacted entries and the index before them. Followers take turns."""
+    """Return the next follower that needs compacted entries (round-robin) and the index before them."""
     while core.lagging:
         to = core.lagging.pop(0)
         progress = core.tracker.progress_by_id.get(to)
@@ -219,7 +219,7 @@ def next_lagging(core: Core) -> tuple[int, int] | None:
 
 
 def send_compacted(core: Core, to: int, previous_term: int, entries: list[Entry]) -> None:
-    """Send a follower the compacted entries that it waits for."""
+    """Send a lagging follower the compacted entries that it needs."""
     progress = core.tracker.progress_by_id[to]
     assert entries[0].index == progress.next, (entries[0].index, progress.next)
     assert entries[-1].index <= core.log.committed, (entries[-1].index, core.log.committed)
@@ -234,7 +234,7 @@ def maybe_send_snapshot(core: Core, to: int, progress: Progress) -> bool:
     if to in core.lagging:
         core.lagging.remove(to)
     if not progress.is_active:
-        return False  # a snapshot is too expensive for a follower that does not respond
+        return False  # do not waste a snapshot on an unresponsive follower
     snapshot = core.snapshot
     assert core.log.compacted_index <= snapshot.index <= core.log.committed, (
         core.log.compacted_index,
@@ -262,7 +262,7 @@ def _handle_append_response(core: Core, message: Message) -> None:
 def _handle_rejection(core: Core, message: Message, progress: Progress) -> None:
     hint = message.reject_hint
     if message.log_term > 0:
-        # The follower has skipped its entries of higher terms. Now skip the leader's entries of higher terms.
+        # The follower's hint already skips its entries with higher terms. Skip the leader's likewise.
         hint, _ = core.log.find_term_at_most(hint, message.log_term)
     if progress.maybe_decrease(message.index, hint):
         if progress.state is ProgressState.REPLICATE:
@@ -275,7 +275,7 @@ def _handle_acknowledgement(core: Core, message: Message, progress: Progress) ->
     if progress.state is ProgressState.PROBE:
         progress.become_replicate()
     elif progress.state is ProgressState.SNAPSHOT:
-        # Any snapshot will do if the log continues from there.
+        # Resume replication if our log continues from the follower's index, whichever snapshot it used.
         if progress.match + 1 >= core.log.first_index:
             progress.become_replicate()
     else:
@@ -291,9 +291,9 @@ def _handle_acknowledgement(core: Core, message: Message, progress: Progress) ->
 
 
 def report_unreachable(core: Core, id_: int) -> None:
-    """Probe a follower again after messages to it were lost.
+    """Switch a follower to probing after messages to it were lost.
 
-    Sending more entries would only lose those too.
+    Further pipelined entries would probably be lost too.
     """
     progress = core.tracker.progress_by_id.get(id_)
     if progress is not None and progress.state is ProgressState.REPLICATE:
@@ -314,7 +314,7 @@ def tick(core: Core) -> None:
     core.election_elapsed += 1
     core.transfer_elapsed += 1
     if core.transfer_elapsed >= core.config.election_ticks:
-        core.transferee = 0  # a transfer may take one election timeout; then proposals are taken again
+        core.transferee = 0  # abort a transfer after one election timeout, and accept proposals again
     if core.election_elapsed >= core.config.election_ticks:
         core.election_elapsed = 0
         if core.config.check_quorum and not _check_quorum(core):
@@ -331,7 +331,7 @@ def tick(core: Core) -> None:
 
 
 def _check_quorum(core: Core) -> bool:
-    """Return whether a quorum has responded since the last call (thesis 6.2)."""
+    """Return whether a quorum has responded since the last check (Raft thesis 6.2)."""
     is_active = core.tracker.is_quorum_active()
     for id_, progress in core.tracker.progress_by_id.items():
         progress.is_active = id_ == core.id
@@ -339,13 +339,13 @@ def _check_quorum(core: Core) -> bool:
 
 
 def broadcast_heartbeat(core: Core) -> None:
-    """Send heartbeats to all members, also to learners and in every progress state, to prevent elections."""
+    """Send a heartbeat to every peer, including learners and paused followers, to prevent elections."""
     context = core.reads.begin_round()
     for id_, progress in core.tracker.progress_by_id.items():
         if id_ == core.id:
             progress.echoed_round = core.reads.sent_round
             continue
-        # Above `match` the follower's log may differ, so it must not commit anything there.
+        # The follower's log may diverge after `match`, so it must not commit beyond that index.
         commit = min(progress.match, core.log.committed)
         core.send(Message(MessageType.HEARTBEAT, to=id_, commit=commit, context=context))
         progress.sent_commit = commit
@@ -355,8 +355,8 @@ def _handle_heartbeat_response(core: Core, message: Message) -> None:
     progress = core.tracker.progress_by_id[message.from_]  # `RawNode.step` drops responses of non-members
     progress.is_active = True
     progress.is_flow_paused = False
-    # The follower responds but lacks entries, so an append may have been lost: send it again. A follower in
-    # state probe gets an empty append; its response moves it to replicate.
+    # If the follower responds but lacks entries, an append may have been lost, so resend it. A follower in
+    # the probe state gets an empty append, whose response moves it to the replicate state.
     if progress.match < core.log.last_index or progress.state is ProgressState.PROBE:
         maybe_send_append(core, message.from_, progress, allow_empty=True)
     echoed = core.reads.round_of(message.context)
@@ -372,17 +372,14 @@ def _handle_heartbeat_response(core: Core, message: Message) -> None:
 
 def _handle_read_index(core: Core, message: Message) -> None:
     if core.log.term_at(core.log.committed) != core.term:
-        # Before the first commit of its term, a leader may not know all that earlier leaders committed.
+        # Until its first commit in this term, the leader's commit index may lag that of earlier leaders.
         core.postponed_reads.append(message)
         return
     _confirm_read(core, message)
 
 
 def _confirm_read(core: Core, request: Message) -> None:
-    """Respond at once if this is the only voter.
-
-    Otherwise confirm the leadership with a round of heartbeats.
-    """
+    """Confirm the leadership for a read with a heartbeat round, or at once if this is the only voter."""
     if core.tracker.is_only_voter(core.id):
         _respond_to_read(core, request, core.log.committed)
         return
@@ -403,7 +400,7 @@ def _respond_to_read(core: Core, request: Message, index: int) -> None:
 
 
 def _handle_transfer(core: Core, message: Message) -> None:
-    """Transfer the leadership to `message.from_`: complete its log, then let it campaign (thesis 3.10)."""
+    """Transfer leadership to `message.from_`: catch it up, then make it campaign (Raft thesis 3.10)."""
     to = message.from_
     progress = core.tracker.progress_by_id.get(to)
     if progress is None or to in core.tracker.learners or to in (core.id, core.transferee):

@@ -1,11 +1,11 @@
-"""The raft log in memory: all entries since the last compaction, and which are saved, committed and applied.
+"""The in-memory Raft log: all entries since the last compaction, and the saved, commit and applied indexes.
 
-`compacted_index` and `compacted_term` are those of the entry before the first one. Indexes only grow, except
-`stable`, which falls back when conflicting entries at the end are removed:
+`compacted_index` and `compacted_term` identify the entry just before the first one in memory. The indexes
+only grow, except `stable` and `last_index`, which move back when a conflicting suffix is truncated:
 
     compacted <= applied <= applying <= committed <= last        stable <= last
 
-While a snapshot from the leader waits to be saved, `applied` and `applying` are below `compacted_index`.
+While a snapshot from the leader is not yet saved, `applied` and `applying` are below `compacted_index`.
 """
 
 from collections.abc import Iterable, Sequence
@@ -69,7 +69,7 @@ class Log:
         return None
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """Whether a log with this last entry is at least as complete as this one (paper 5.4.1)."""
+        """Whether a log with this last entry is at least as up to date as ours (Raft paper 5.4.1)."""
         return last_term > self.last_term or (last_term == self.last_term and last_index >= self.last_index)
 
     def entries_from(self, low: int, high: int, bytes_max: int) -> list[Entry]:
@@ -108,10 +108,11 @@ class Log:
         return False
 
     def find_term_at_most(self, index: int, term: int) -> tuple[int, int]:
-        """Return the last index at or below `index` whose term is at most `term`, with its term (0: unknown).
+        """Return (index, term) of the last entry at or below `index` whose term is at most `term`.
 
-        Both members use it after a rejected append. Terms never decrease along a log, so all entries above
-        that index conflict, and one round trip skips a whole term instead of one entry.
+        The returned term is 0 if it is unknown. Both leader and follower call this after a rejected append.
+        Terms never decrease along a log, so all later entries conflict, and one round trip skips a whole term
+        instead of one entry.
         """
         while index > 0:
             found = self.term_at(index)
@@ -122,7 +123,7 @@ class Log:
             index -= 1
         return 0, 0
 
-    # ---- changes of the entries
+    # ---- changing entries
 
     def append(self, entries: Sequence[Entry]) -> None:
         """Add entries after the last one."""
@@ -132,9 +133,9 @@ class Log:
         self.last_index += len(entries)
 
     def maybe_append(self, prev_index: int, prev_term: int, entries: Sequence[Entry]) -> bool:
-        """Add a leader's entries after `prev_index` and replace those that conflict with them.
+        """Add a leader's entries after `prev_index`, replacing any that conflict with them.
 
-        Return False without a change if the entry at `prev_index` is not of `prev_term`.
+        Return False and change nothing if the entry at `prev_index` does not have `prev_term`.
         """
         if self.term_at(prev_index) != prev_term:
             return False
@@ -175,7 +176,7 @@ class Log:
         self.size_bytes -= sum(map(len, map(_ENCODED, self._entries[start:end])))
         del self._entries[start:end]
 
-    # ---- changes of the indexes
+    # ---- advancing indexes
 
     def commit_to(self, index: int) -> None:
         if index <= self.committed:
@@ -185,11 +186,10 @@ class Log:
         self.committed = index
 
     def stable_to(self, index: int, term: int) -> None:
-        """Note that the entry (index, term) and all before it are saved.
+        """Record that the entry (index, term) and all earlier entries are saved.
 
-        If the log no longer has that entry, it was replaced during the write. Then the replacement still has
-        to be written, and `stable` stays. If the log has it, all entries before it are those that were
-        written (log matching).
+        If that entry was replaced during the write, its replacement is still unsaved, so `stable` does not
+        move. Otherwise, the log matching property guarantees that the earlier entries are unchanged too.
         """
         if self.term_at(index) == term and index > self.stable:
             self.stable = index

@@ -1,7 +1,7 @@
-"""Data types of raft: entries, messages, configurations, and `Ready`, the output of `RawNode`.
+"""Raft's data types: entries, messages, configurations, and `Ready`, the output of `RawNode`.
 
-They are mutable dataclasses with slots, because thousands are created per second: one costs a quarter of a
-protobuf message, and less than a frozen dataclass. An object must not be changed after it was passed on.
+Thousands are created per second, so they are mutable dataclasses with slots: creating one costs a quarter as
+much as a protobuf message, and less than a frozen dataclass. Do not modify an object after passing it on.
 `codec` converts them to and from raftpb bytes.
 
 Id 0 means no member. Index 0 is the position before the first entry.
@@ -14,7 +14,7 @@ from typing import Final
 
 
 class EntryType(IntEnum):
-    """What the data of an entry contains. The numbers are those of raftpb."""
+    """Type of a log entry. The values match raftpb."""
 
     NORMAL = 0
     CONF_CHANGE = 1
@@ -22,7 +22,7 @@ class EntryType(IntEnum):
 
 
 class MessageType(IntEnum):
-    """Types of messages. The numbers are those of raftpb. `LOCAL_TYPES` are never sent."""
+    """Type of a Raft message. The values match raftpb. `LOCAL_TYPES` are never sent."""
 
     HUP = 0
     BEAT = 1
@@ -60,7 +60,7 @@ class Role(IntEnum):
 
 
 class ConfChangeType(IntEnum):
-    """What a configuration change does with its member."""
+    """Type of a configuration change. The values match raftpb."""
 
     ADD_NODE = 0
     REMOVE_NODE = 1
@@ -69,11 +69,11 @@ class ConfChangeType(IntEnum):
 
 
 class ConfChangeTransition(IntEnum):
-    """Whether a change uses a joint configuration, and whether that is left automatically."""
+    """Whether a change uses a joint configuration, and whether Raft leaves it automatically."""
 
-    AUTO = 0  # joint only if needed, then left automatically
-    JOINT_IMPLICIT = 1  # always joint, left automatically
-    JOINT_EXPLICIT = 2  # always joint, left by another change
+    AUTO = 0  # use a joint configuration only if needed, and leave it automatically
+    JOINT_IMPLICIT = 1  # always use a joint configuration, and leave it automatically
+    JOINT_EXPLICIT = 2  # always use a joint configuration; another change must leave it
 
 
 LOCAL_TYPES: Final = frozenset(
@@ -103,21 +103,21 @@ RESPONSE_TYPES: Final = frozenset(
 """Responses. They are dropped if the sender is not in the configuration."""
 
 LEADER_TYPES: Final = frozenset({MessageType.APP, MessageType.HEARTBEAT, MessageType.SNAP})
-"""Types that make their sender known as the leader of their term."""
+"""Message types that only a leader sends, and that therefore identify the leader of their term."""
 
 FORWARDED_TYPES: Final = frozenset({MessageType.PROP, MessageType.READ_INDEX, MessageType.TRANSFER_LEADER})
-"""Types that followers forward to the leader. `from_` is the member that sent the message first."""
+"""Message types that followers forward to the leader. `from_` remains the original sender."""
 
 CAMPAIGN_TRANSFER: Final = b"CampaignTransfer"
 """Context of a vote request in a leadership transfer. It overrides the leader lease."""
 
 CAMPAIGN_EARLY: Final = b"CampaignEarly"
-"""Context of a vote request before the election timeout (`early_election`). etcd ignores the context."""
+"""Context of a vote request in an early election (see `early_election`). etcd ignores this context."""
 
 
 @dataclass(slots=True, init=False)
 class Entry:
-    """Entry of the log. `encoded` has its raftpb bytes for the WAL and the peers, once it is in the log."""
+    """A log entry. Once it is in the log, `encoded` holds its raftpb bytes for the WAL and the peers."""
 
     term: int
     index: int
@@ -156,7 +156,7 @@ class HardState:
 
 @dataclass(slots=True, init=False)
 class SoftState:
-    """Leader and role. They are not saved."""
+    """Volatile state that is never persisted: the current leader and this member's role."""
 
     leader: int
     role: Role
@@ -168,7 +168,7 @@ class SoftState:
 
 @dataclass(slots=True)
 class ConfState:
-    """Configuration: member ids in ascending order. Only a joint configuration has the last three fields."""
+    """Cluster configuration, with ids in ascending order. The last three fields are for joint consensus."""
 
     voters: list[int] = field(default_factory=list)
     learners: list[int] = field(default_factory=list)
@@ -256,7 +256,7 @@ class ConfChangeSingle:
 
 @dataclass(slots=True)
 class ConfChangeV2:
-    """Several changes at once, joint if needed. Without changes, it leaves the joint configuration."""
+    """A batch of membership changes, joint if needed. An empty batch leaves the joint configuration."""
 
     changes: list[ConfChangeSingle] = field(default_factory=list)
     transition: ConfChangeTransition = ConfChangeTransition.AUTO
@@ -280,9 +280,8 @@ class Ready:
     """Output of `RawNode`. The caller processes it in this order:
 
     1. Save `snapshot`, then `entries`, then `hard_state`. Fsync if `must_sync`.
-    2. Send `messages`. A leader may send them during the save, because its own copy of the entries counts
-       only after `advance`. Other members send after the save, because their messages acknowledge what was
-       saved.
+    2. Send `messages`. A leader may send them while it saves, because its own copy of the entries counts only
+       after `advance`. Other members must save first, because their messages acknowledge what was saved.
     3. Apply `committed_entries` in order, and serve the reads in `read_states`.
     4. Call `RawNode.advance(ready)`.
 

@@ -1,11 +1,11 @@
-"""`RawNode`, the interface of the raft package: calls are its input, one `Ready` at a time is its output.
+"""`RawNode`, the interface of the raft package. Input is method calls; output is one `Ready` at a time.
 
-The caller calls `ready()`, saves, sends and applies what it returns, and then calls `advance(ready)`. In
-between it may call `step`, `propose` and `tick`, so messages do not wait for the disk. Their effects are in
-the next `Ready`.
+The caller calls `ready()`, saves, sends and applies the result, and then calls `advance(ready)`. In between
+it may call `step`, `propose` and `tick`, so messages do not wait for the disk. Their effects appear in the
+next `Ready`.
 
-The member's own vote and its own copy of entries count only from the `advance` of the `Ready` that contained
-them, because they are saved then. So a member that is the only voter needs no special case.
+The member's own vote and its own copy of entries count only after `advance` confirms that they are saved. A
+single-voter cluster therefore needs no special case.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -81,21 +81,21 @@ class RawNode:
         applied: int = 0,
         conf_state: ConfState | None = None,
     ) -> None:
-        """Start a member from its saved state. Without any, it waits for a leader to send it a configuration.
+        """Start a member from its saved state. With no state, it waits for a leader to send a configuration.
 
         Args:
-            snapshot: the newest one. Its data may be missing.
-            entries: those after the snapshot.
-            applied: last entry that the store contains. Entries up to there are not returned again. The saved
-                commit index is not synced and may be lower; entries after it are returned again, because only
-                a quorum can confirm them.
-            conf_state: configuration as of `applied`, needed if that is after the snapshot.
+            snapshot: the newest snapshot. Its data may be missing.
+            entries: the entries after the snapshot.
+            applied: index of the last entry in the store. Entries up to it are not returned again, unless
+                they are after the saved commit index, which is not fsynced and may be lower. Only a quorum
+                can confirm such entries.
+            conf_state: the configuration as of `applied`. Required if `applied` is after the snapshot.
         """
         hard_state = hard_state or HardState()
         snapshot = snapshot or Snapshot(0, 0, ConfState())
         self._core = Core(config, hard_state, snapshot, conf_state or snapshot.conf_state, list(entries))
         self.lagging_followers = self._core.lagging
-        """The followers that wait for compacted entries (`Config.has_compacted_entries`). Only to be read."""
+        """Followers that need compacted entries (see `Config.has_compacted_entries`). Read-only."""
         log = self._core.log
         log.applied = log.applying = max(min(applied, log.committed), snapshot.index)
         self._outstanding: Ready | None = None
@@ -131,7 +131,7 @@ class RawNode:
         """Propose entries, all or none.
 
         Raises:
-            ProposalDropped: there is no leader that can take them now.
+            ProposalDropped: no leader can accept them now.
         """
         assert datas, "nothing proposed"
         if self._core.role is Role.LEADER:
@@ -140,7 +140,7 @@ class RawNode:
             self._propose([Entry(0, 0, EntryType.NORMAL, data) for data in datas])
 
     def propose_conf_change(self, change: ConfChange | ConfChangeV2) -> None:
-        """Propose a configuration change. A leader that refuses it appends an entry without effect."""
+        """Propose a configuration change. A leader that rejects it appends a no-op entry instead."""
         type_ = EntryType.CONF_CHANGE if isinstance(change, ConfChange) else EntryType.CONF_CHANGE_V2
         self._propose([Entry(0, 0, type_, codec.encode_conf_change(change))])
 
@@ -151,23 +151,23 @@ class RawNode:
         core.step(Message(MessageType.PROP, from_=core.id, entries=entries))
 
     def apply_conf_change(self, change: ConfChange | ConfChangeV2) -> ConfState:
-        """Apply a committed change.
+        """Apply a committed configuration change and return the new configuration.
 
-        Call this when its entry is applied. A change of node id 0 has no effect.
+        Call this when its entry is applied. A change with node id 0 has no effect.
         """
         core = self._core
         core.switch_configuration(change_configuration(core.tracker, change, core.log.last_index))
         return core.tracker.conf_state()
 
     def read_index(self, context: bytes) -> None:
-        """Request the index from which a read is linearizable. The result is a `ReadState`.
+        """Request the index that a linearizable read must wait for. The result arrives as a `ReadState`.
 
-        It may never come, so the caller has to retry.
+        The request may be lost, so the caller has to retry.
         """
         self._core.step(Message(MessageType.READ_INDEX, entries=[Entry(0, 0, EntryType.NORMAL, context)]))
 
     def read_index_alone(self) -> int:
-        """Fast path of `read_index` for a leader that is the only voter: return the index, or 0 for none."""
+        """Return the read index at once if this leader is the only voter. 0 means use `read_index`."""
         core, log = self._core, self._core.log
         if core.role is not Role.LEADER or not core.tracker.is_only_voter(core.id):
             return 0
@@ -191,7 +191,7 @@ class RawNode:
             leader.report_unreachable(self._core, id_)
 
     def report_snapshot(self, id_: int, ok: bool) -> None:
-        """Report the result of sending a snapshot. Without it the leader sends the member nothing more."""
+        """Report the result of sending a snapshot. Replication to the member is paused until then."""
         if self._core.role is Role.LEADER:
             leader.report_snapshot(self._core, id_, ok=ok)
 
@@ -205,7 +205,7 @@ class RawNode:
         return (
             bool(core.messages or core.own_votes or core.read_states)
             or log.stable < log.last_index
-            or log.applying < log.committed  # also if a snapshot waits to be saved
+            or log.applying < log.committed  # also true while a received snapshot is unsaved
             or log.committed != hard_state.commit
             or core.term != hard_state.term
             or core.vote != hard_state.vote
@@ -234,9 +234,9 @@ class RawNode:
         ready.must_sync = bool(ready.entries) or ready.snapshot is not None
         old = self._hard_state
         if log.committed != old.commit or core.term != old.term or core.vote != old.vote:
-            # Messages promise the term and the vote, so these are synced first. The commit index is not: the
-            # next leader sends it again. But a committed configuration must not be forgotten, because after
-            # two more changes a majority of the old configuration may not overlap with one of the new.
+            # Outgoing messages rely on the term and vote, so changes to them need an fsync. The commit index
+            # does not, because the next leader resends it. The exception is a committed configuration change:
+            # if it were lost, then after two more changes the old and new majorities might not overlap.
             ready.must_sync = (
                 ready.must_sync
                 or core.term != old.term
@@ -251,8 +251,8 @@ class RawNode:
         """Report that everything in `ready` was saved and sent.
 
         Args:
-            applied: the last applied index; by default that of its last committed entry. `applied_to`
-                reports the entries that are applied later.
+            applied: the last applied index. Defaults to the last committed entry in `ready`. Use `applied_to`
+                to report entries that are applied later.
         """
         assert ready is self._outstanding, "advance() takes the Ready that is outstanding"
         self._outstanding = None
@@ -291,7 +291,7 @@ class RawNode:
 
     @property
     def has_unsaved_snapshot(self) -> bool:
-        """Whether a snapshot of the leader has replaced the log, and `advance` has not reported it yet."""
+        """Whether a snapshot from the leader has replaced the log but is not yet reported as saved."""
         return self._core.log.pending_snapshot is not None
 
     @property
@@ -300,7 +300,7 @@ class RawNode:
         return self._core.config.has_compacted_entries
 
     def create_snapshot(self, index: int, conf_state: ConfState, data: bytes = b"") -> Snapshot:
-        """Register a snapshot of the state up to `index`. Followers that need compacted entries get it."""
+        """Register a snapshot of the state up to `index`, for followers that need compacted entries."""
         core = self._core
         if index <= core.snapshot.index:
             return core.snapshot
@@ -318,14 +318,14 @@ class RawNode:
             core.log.compact_to(index)
 
     def next_lagging_follower(self) -> tuple[int, int] | None:
-        """Return the id of a follower that waits for compacted entries, and the index before the first.
+        """Return the id of a follower that needs compacted entries, and the index just before those entries.
 
-        The caller may respond with `send_compacted_entries` or `send_snapshot`, before any other input.
+        The caller may follow up with `send_compacted_entries` or `send_snapshot`, before any other input.
         """
         return leader.next_lagging(self._core)
 
     def send_compacted_entries(self, id_: int, previous_term: int, entries: list[Entry]) -> None:
-        """Send a lagging follower its next entries. `previous_term` is that of the entry before them."""
+        """Send a lagging follower its next entries. `previous_term` is the term of the preceding entry."""
         leader.send_compacted(self._core, id_, previous_term, entries)
 
     def send_snapshot(self, id_: int) -> None:
@@ -366,17 +366,17 @@ class RawNode:
 
     @property
     def sent_round(self) -> int:
-        """The number of the latest round of heartbeats that this member has begun, in any term."""
+        """The number of the latest heartbeat round that this member has started, in any term."""
         return self._core.reads.sent_round
 
     @property
     def confirmed_round(self) -> int:
-        """The latest round that a quorum has echoed. No successor had been elected when it began."""
+        """The latest heartbeat round that a quorum has echoed. No newer leader existed when it began."""
         return self._core.reads.confirmed_round
 
     @property
     def takes_proposals(self) -> bool:
-        """Whether a proposal would be appended or forwarded: a leader is known and no transfer runs."""
+        """Whether a proposal would be accepted: there is a leader and no transfer is in progress."""
         core = self._core
         return core.leader != 0 and core.transferee == 0
 

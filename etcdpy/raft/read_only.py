@@ -1,9 +1,9 @@
-"""Numbered rounds of heartbeats, and the linearizable reads that wait for them (ReadIndex, thesis 6.4).
+"""Numbered heartbeat rounds, and the linearizable reads that wait for them (ReadIndex, Raft thesis 6.4).
 
-Each heartbeat has the number of its round as its context, and followers echo it. When a quorum has echoed a
-round, no other leader had been elected when the round began. A read notes the commit index and waits for the
-next round. The requester's own context cannot serve for this: requests are repeated, and a late response to
-the heartbeat of the first copy would confirm the second.
+Each heartbeat carries its round number as its context, and followers echo it. Once a quorum has echoed a
+round, no newer leader can have existed when that round began. A read records the commit index and waits for
+the next round. The read's own context is not a safe substitute for the round number: requests are retried,
+and a late heartbeat response for the first attempt would confirm the second.
 """
 
 from collections import deque
@@ -17,7 +17,7 @@ CONTEXT_BYTES: Final = 8
 
 @dataclass(slots=True)
 class PendingRead:
-    """A read, its index, and the first round that began after it was requested."""
+    """A waiting read: its request, its read index, and the first heartbeat round started after it."""
 
     request: Message
     index: int
@@ -25,10 +25,10 @@ class PendingRead:
 
 
 class ReadQueue:
-    """The rounds of one member and its pending reads, oldest first. The numbers continue across terms.
+    """A member's heartbeat rounds and pending reads, oldest first. Round numbers continue across terms.
 
     Attributes:
-        sent_round: the latest round that has begun.
+        sent_round: the latest round that was started.
         confirmed_round: the latest round that a quorum has echoed.
     """
 
@@ -38,21 +38,21 @@ class ReadQueue:
         self._pending: deque[PendingRead] = deque()
 
     def begin_round(self) -> bytes:
-        """Begin a round and return the context of its heartbeats."""
+        """Start a heartbeat round and return the context for its heartbeats."""
         self.sent_round += 1
         return self.sent_round.to_bytes(CONTEXT_BYTES, "big")
 
     def round_of(self, context: bytes) -> int:
-        """Return the round that a response echoes, 0 if this member has not sent such a context."""
+        """Return the round number in a heartbeat response, or 0 if this member never sent that context."""
         number = int.from_bytes(context, "big")
         return number if len(context) == CONTEXT_BYTES and number <= self.sent_round else 0
 
     def add(self, index: int, request: Message) -> None:
-        """Queue a request until the next round is confirmed."""
+        """Queue a read request until the next heartbeat round is confirmed."""
         self._pending.append(PendingRead(request, index, self.sent_round + 1))
 
     def confirm(self, number: int) -> list[PendingRead]:
-        """Record that a quorum has echoed a round. Remove and return the reads that this confirms."""
+        """Record that a quorum has echoed a heartbeat round. Dequeue and return the reads it confirms."""
         self.confirmed_round = max(self.confirmed_round, number)
         confirmed = []
         while self._pending and self._pending[0].round <= number:

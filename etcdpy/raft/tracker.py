@@ -1,7 +1,7 @@
-"""The members of the raft configuration: voters and learners, replication progress, and quorum rules.
+"""The members of the Raft configuration: voters and learners, replication progress, and quorum rules.
 
-A configuration has one set of voters, or two while it is joint. A joint configuration needs a majority of
-both (thesis 4.3). An empty set agrees to everything, so the second set does no harm while it is empty.
+A configuration has one set of voters, or two while it is joint. A joint configuration needs a majority in
+both (Raft thesis 4.3). An empty set always counts as a majority, so an unused second set has no effect.
 """
 
 from collections import deque
@@ -12,11 +12,11 @@ from typing import Final
 from .messages import ConfState
 
 UNBOUNDED: Final = 1 << 64
-"""Committed index of an empty set of voters: no limit."""
+"""Commit index of an empty voter set, which imposes no limit."""
 
 
 class VoteResult(IntEnum):
-    """State of a vote: undecided, lost for certain, won."""
+    """Outcome of a vote so far: pending, lost or won."""
 
     PENDING = 0
     LOST = 1
@@ -32,11 +32,11 @@ class ProgressState(IntEnum):
 
 
 class ProgressTracker:
-    """The configuration, with the progress of each member.
+    """The configuration, with the replication progress of each member.
 
-    In a joint configuration `voters_outgoing` holds the old voters. A member that becomes a learner but still
-    votes in the old set waits in `learners_next` until the joint configuration is left.
-    `confchange.change_configuration` makes a changed copy.
+    In a joint configuration, `voters_outgoing` holds the old voters. A voter that is being demoted to a
+    learner stays in `learners_next` until the joint configuration ends, because it still votes in the old
+    set. To change the configuration, use `confchange.change_configuration`, which returns a copy.
     """
 
     __slots__ = (
@@ -62,7 +62,7 @@ class ProgressTracker:
     def from_conf_state(
         cls, new_inflights: "Callable[[], Inflights]", state: ConfState, last_index: int
     ) -> "ProgressTracker":
-        """Create the tracker of a stored configuration. Nothing is known about the members' logs."""
+        """Create a tracker from a stored configuration, with every member in the probe state."""
         tracker = cls(new_inflights)
         tracker.voters.update(state.voters)
         tracker.voters_outgoing.update(state.voters_outgoing)
@@ -88,7 +88,7 @@ class ProgressTracker:
         return sorted(self.voters | self.voters_outgoing)
 
     def committed_index(self) -> int:
-        """Return the highest index up to which a quorum has the entries."""
+        """Return the highest index that is replicated on a quorum."""
         progress_by_id = self.progress_by_id
         index = majority_index([progress_by_id[id_].match for id_ in self.voters])
         if self.voters_outgoing:
@@ -97,7 +97,7 @@ class ProgressTracker:
         return index
 
     def echoed_round(self) -> int:
-        """Return the latest round of heartbeats that a quorum has echoed."""
+        """Return the latest heartbeat round that a quorum has echoed."""
         progress_by_id = self.progress_by_id
         number = majority_index([progress_by_id[id_].echoed_round for id_ in self.voters])
         if self.voters_outgoing:
@@ -106,7 +106,7 @@ class ProgressTracker:
         return number
 
     def vote_result(self, votes: Mapping[int, bool]) -> VoteResult:
-        """A joint configuration has to win both votes. It loses if either is lost."""
+        """Tally the votes. A joint configuration needs a majority in both voter sets."""
         results = (majority_vote(self.voters, votes), majority_vote(self.voters_outgoing, votes))
         if VoteResult.LOST in results:
             return VoteResult.LOST
@@ -168,12 +168,12 @@ def majority_vote(voters: Collection[int], votes: Mapping[int, bool]) -> VoteRes
 class Progress:
     """A leader's view of one member: `match` is its last known matching entry, `next` the next one to send.
 
-    - *probe*: the leader does not know where the logs match. It sends one append at a time; `next` stays
-      until the response.
-    - *replicate*: the logs match. Entries are sent as they come and `next` runs ahead of `match`, limited by
+    - *probe*: the leader has not yet found where the logs match. It sends one append at a time, and `next`
+      does not change until the response arrives.
+    - *replicate*: the logs match. Entries are pipelined, so `next` runs ahead of `match`, limited by
       `inflights`.
-    - *snapshot*: the entries that the follower needs are compacted. Nothing is sent until the result of the
-      snapshot is known.
+    - *snapshot*: the entries that the follower needs are compacted. Nothing is sent until the snapshot
+      transfer succeeds or fails.
 
     `match < next` always holds.
     """
@@ -200,14 +200,14 @@ class Progress:
         self.is_flow_paused = False  # probe: an append is in flight; replicate: the window is full
         self.pending_snapshot = 0
         self.sent_commit = 0
-        self.echoed_round = 0  # the latest round of heartbeats that it has answered in this term
+        self.echoed_round = 0  # the latest heartbeat round that the member has echoed in this term
 
     @property
     def is_paused(self) -> bool:
         return self.state is ProgressState.SNAPSHOT or self.is_flow_paused
 
     def reset(self, last_index: int) -> None:
-        """Forget everything about the member. A new term starts like this."""
+        """Reset the member's progress, as at the start of a new term."""
         self.match = 0
         self.next = last_index + 1
         self.is_active = False
@@ -231,7 +231,7 @@ class Progress:
         self.sent_commit = index
 
     def snapshot_finished(self, *, ok: bool) -> None:
-        """Go back to probing, because only a response to an append shows where the follower's log is."""
+        """Return to probing, because only an append response reveals the follower's last index."""
         if not ok:
             self.pending_snapshot = 0
         self.become_probe()
@@ -250,7 +250,7 @@ class Progress:
         self.is_flow_paused = self.inflights.is_full
 
     def maybe_update(self, index: int) -> bool:
-        """Note that the member has all entries up to `index`. Return False if that was known."""
+        """Record that the member has all entries up to `index`. Return whether `match` advanced."""
         if index <= self.match:
             return False
         self.match = index
@@ -259,9 +259,9 @@ class Progress:
         return True
 
     def maybe_decrease(self, rejected: int, hint: int) -> bool:
-        """Lower `next` after a rejected append at `rejected`. Return False if the rejection is outdated.
+        """Lower `next` after an append at index `rejected` failed. Return False if the rejection is stale.
 
-        The follower's log may match at `hint`.
+        `hint` is the highest index at which the follower's log may match.
         """
         if self.state is ProgressState.REPLICATE:
             if rejected <= self.match:
@@ -275,7 +275,7 @@ class Progress:
         return True
 
     def can_bump_commit(self, commit: int) -> bool:
-        """Whether an empty append would tell the follower a new commit index that it can use."""
+        """Whether sending an empty append would advance the follower's commit index."""
         return commit > self.sent_commit and self.sent_commit < self.next - 1
 
     def _enter(self, state: ProgressState) -> None:
@@ -286,7 +286,7 @@ class Progress:
 
 
 class Inflights:
-    """Window of append messages without a response: last index and size of each."""
+    """Sliding window of unacknowledged append messages, with the last index and size of each."""
 
     __slots__ = ("_bytes", "_bytes_max", "_messages", "_messages_max")
 

@@ -1,4 +1,25 @@
-"""The write-ahead log and the raft snapshot files, in etcd's formats."""
+"""The write-ahead log (WAL) and the Raft snapshot files, in etcd's on-disk formats.
+
+The WAL is what makes a write durable. The server appends Raft's entries and hard state here, and fsyncs them
+before they count toward a quorum. After a crash it replays the entries that the database lacks. The leader
+also reads old entries back for lagging followers, and so does continuous backup.
+
+The log is a directory of preallocated segment files. A segment is a sequence of records: entries, hard
+states, snapshot markers and metadata. One running CRC covers the data of all records, across segments.
+
+Invariants:
+
+- Records are only appended. If an index appears more than once, the last entry with that index wins.
+- A snapshot file is on disk before its record is appended to the log.
+- Recovery discards only a torn final write. Damage to data known to be fsynced is an error.
+- After a failed write or fsync, the log rejects all further writes (`LogFailed`).
+- Segments are removed oldest first, and only when a snapshot covers all their entries.
+- One thread at a time writes. Other threads read only entries that are committed and saved.
+- All I/O goes through `Files`, so tests and the simulator can substitute a disk that crashes.
+
+Read `log` first. `record` has the byte format, `segment` the segment files, and `recovery` the replay at
+startup. `entry_reader` and `committed_reader` read entries back while the log is in use.
+"""
 
 from etcdpy.wal.entry_reader import EntryReader, EntryUnavailable
 from etcdpy.wal.errors import (

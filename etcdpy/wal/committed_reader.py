@@ -1,8 +1,8 @@
-"""Reads committed entries from the files of a log that is in use, also those from before it was opened.
+"""Read committed entries from the files of a live log, including entries written before it was opened.
 
-The files may contain entries that were never committed, and that later entries or a received snapshot have
-replaced. So they are scanned up to an entry that is known to be committed. By raft's log matching, all
-entries that lead to it without a break are committed too.
+The files may contain entries that were never committed and were later replaced by other entries or by a
+snapshot from the leader. The reader therefore scans up to an entry that is known to be committed. By Raft's
+log matching property, the contiguous entries before that entry are committed too.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ _RECORDS_MAX = 4096
 
 
 class CommittedReader:
-    """Blocks while it reads, and may be used by one thread at a time."""
+    """Reader of committed entries in the WAL files. Its reads block, and it is not thread-safe."""
 
     def __init__(self, files: Files, directory: Path) -> None:
         self._files = files
         self._directory = directory
         self._reader = EntryReader(files, directory, Runs())
-        # The indexes for which the last scan holds.
+        # The index range that the last scan covers.
         self._scanned = range(0)
 
     def read(self, low: int, high: int, committed: tuple[int, int]) -> Iterator[bytes]:
@@ -44,7 +44,7 @@ class CommittedReader:
             committed: index and term of an entry that is committed and saved, at or after `high`.
 
         Raises:
-            EntryUnavailable: the files do not have these entries, or are damaged.
+            EntryUnavailable: the files lack these entries or are damaged.
             OSError: the directory cannot be read.
         """
         assert low <= high <= committed[0], (low, high, committed)
@@ -57,13 +57,13 @@ class CommittedReader:
             yield from entries
 
     def _scan(self, low: int, committed: tuple[int, int]) -> Runs:
-        """Return where the entries are that lead to the committed one."""
+        """Return the file positions of the contiguous entries that end with the `committed` entry."""
         names = contiguous_end(list_segments(self._files, self._directory))
         starts = [position for position, name in enumerate(names) if name.first_index <= low]
         if not starts:
             raise EntryUnavailable(f"entry {low} is not in the log")
         runs = Runs()
-        terms: list[tuple[int, int]] = []  # the first index of each term in the runs
+        terms: list[tuple[int, int]] = []  # (first index, term) for each term in `runs`
         last = 0
         for name, record, offset, crc in self._records(names[starts[-1] :]):
             if record.kind is RecordKind.ENTRY:
@@ -80,13 +80,13 @@ class CommittedReader:
             elif record.kind is RecordKind.SNAPSHOT:
                 mark = _parse(wal_pb2.Snapshot(), record.body)
                 before = [term for first, term in terms if first <= mark.index]
-                if before and (mark.index > last or before[-1] != mark.term):  # from the leader
+                if before and (mark.index > last or before[-1] != mark.term):  # snapshot from the leader
                     runs.clear()
                     terms.clear()
         raise EntryUnavailable(f"the log has no entry {committed[0]} of term {committed[1]}")
 
     def _records(self, names: Sequence[SegmentName]) -> Iterator[tuple[SegmentName, RecordReader, int, int]]:
-        """Yield the records after the first of each segment, with their offset and the CRC before them."""
+        """Yield each record with its segment, offset and preceding CRC. Skip each segment's CRC record."""
         for name in names:
             path, offset = self._directory / str(name), 0
             crc: int | None = None

@@ -1,11 +1,11 @@
-"""Reads entries back from an open log, for followers that lag behind the log in memory.
+"""Read entries back from an open log, for followers that need entries that are no longer in memory.
 
-A log may contain several entries with one index, of which the last one counts. So the log records where runs
-of consecutive entries begin, and forgets the runs that later entries replace. Only entries that were appended
+A log may contain several entries with the same index, and the last one wins. The log therefore tracks where
+each run of consecutive entries starts, and drops the runs that later entries replace. Only entries appended
 since the log was opened can be read.
 
-The log may append in another thread meanwhile. That is safe for entries that are committed and saved, because
-their runs never change. No others may be read.
+Another thread may append at the same time. Only committed and saved entries may be read, because only their
+runs never change.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ if TYPE_CHECKING:
     from etcdpy.wal.files import Files
     from etcdpy.wal.segment import SegmentName
 
-# A new run begins after so many bytes. One read takes as many from the file, or one larger record.
+# Size at which a new run starts, and the size of one file read (unless a single record is larger).
 RUN_BYTES: Final = 256 * 1024
 
 _INDEX: Final = attrgetter("first")
 
 
 class EntryUnavailable(Exception):
-    """An entry is not in the log any more, or cannot be read. The text says why."""
+    """An entry is no longer in the log or cannot be read. The message gives the reason."""
 
 
 class Run(NamedTuple):
-    """Where the entries from the index `first` on begin in a segment, and the running CRC before them."""
+    """The start of a run of consecutive entries: first index, file position, and running CRC there."""
 
     first: int
     segment: SegmentName
@@ -42,14 +42,14 @@ class Run(NamedTuple):
 
 
 class Runs:
-    """The runs of a log, in ascending order. Each ends before the first entry of the next."""
+    """The runs of consecutive entries in a log, in index order. Each run ends where the next starts."""
 
     def __init__(self) -> None:
         self._runs: list[Run] = []
         self._next_index = 0
 
     def add(self, first: int, last: int, segment: SegmentName, offset: int, crc: int) -> None:
-        """Record that the entries `first` to `last` were written at this place."""
+        """Record that the entries `first` to `last` were written at `offset` in `segment`."""
         runs = self._runs
         if first > self._next_index:
             runs = self._runs = []
@@ -65,15 +65,15 @@ class Runs:
         self._next_index = last + 1
 
     def remove_to(self, segment: SegmentName) -> None:
-        """Forget the runs of this segment and of all older ones."""
+        """Drop the runs in `segment` and in all older segments."""
         self._runs = [run for run in self._runs if run.segment > segment]
 
     def clear(self) -> None:
-        """Forget all runs, because a received snapshot has replaced their entries."""
+        """Drop all runs, because a snapshot from the leader has replaced their entries."""
         self._runs = []
 
     def find(self, index: int, high: int) -> tuple[Run, int]:
-        """Return the run that contains an entry, and its last index up to `high`."""
+        """Return the run that contains entry `index`, and the run's last index capped at `high`."""
         runs = self._runs
         position = bisect_right(runs, index, key=_INDEX)
         if not position or index >= self._next_index:
@@ -83,7 +83,7 @@ class Runs:
 
 
 class EntryReader:
-    """Reads encoded entries in steps. A read that follows the previous one continues at its place."""
+    """Reads encoded entries in batches. A sequential read resumes at the previous file position."""
 
     def __init__(self, files: Files, directory: Path, runs: Runs) -> None:
         self._files = files
@@ -92,7 +92,9 @@ class EntryReader:
         self._rest: Run | None = None
 
     def read(self, low: int, high: int, records_max: int) -> list[bytes]:
-        """Return the first ones of the entries `low` to `high`; none if the step has not reached `low` yet.
+        """Return a prefix of the entries `low` to `high`, scanning at most `records_max` records.
+
+        The result is empty if the scan has not reached `low` yet; call again to continue.
 
         Raises:
             EntryUnavailable: `low` is not in the log, or its segment cannot be read.
@@ -123,7 +125,7 @@ class EntryReader:
 
 
 def read_records(files: Files, path: Path, offset: int) -> bytes:
-    """Return the bytes of at least one record."""
+    """Read a block at `offset` that is large enough to hold the first record there."""
     data = files.read_at(path, offset, RUN_BYTES)
     _, end = read_sizes(0, read_length(data, 0))
     return data if end <= len(data) else files.read_at(path, offset, end)

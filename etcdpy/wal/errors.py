@@ -32,7 +32,7 @@ class WalError(Exception):
 
 
 class CorruptRecord(WalError):
-    """A record was synced and is damaged. It may contain acknowledged requests, so it is not skipped."""
+    """An fsynced record is damaged. It may contain acknowledged requests, so it cannot be skipped."""
 
     def __init__(self, path: Path, offset: int, reason: str) -> None:
         super().__init__(f"{path}: corrupt record at offset {offset}: {reason}. {_START_OVER}")
@@ -49,14 +49,14 @@ class MissingSegment(WalError):
 
 
 class MissingEntries(WalError):
-    """Entries are missing: between two others, or at the end although they were committed."""
+    """The log has a gap between entries, or ends before its commit index."""
 
     def __init__(self, path: Path, reason: str) -> None:
         super().__init__(f"{path}: {reason}. {_START_OVER}")
 
 
 class MissingSnapshotRecord(WalError):
-    """The log has no record of the snapshot at which it was opened, or has it with another term."""
+    """The log has no record of the requested snapshot, or its record has a different term."""
 
     def __init__(self, directory: Path, reason: str) -> None:
         super().__init__(f"{directory}: {reason}. Open it at one of the snapshots that the log names.")
@@ -77,7 +77,7 @@ class LogExists(WalError):
 
 
 class LogFailed(WalError):
-    """A write or sync has failed. The log accepts nothing more."""
+    """A write or fsync failed. The log rejects all further writes."""
 
     def __init__(self, path: Path, error: OSError) -> None:
         super().__init__(

@@ -1,8 +1,8 @@
-"""Interface to the file system, so that tests and the simulator can use a simulated disk.
+"""File system interface, so that tests and the simulator can substitute a simulated disk.
 
-Bytes that were written but not synced may be lost in a crash, in any order, in whole sectors of 512 bytes: a
-sector is either new or unchanged. A rename, a new file or a removal is lost unless the directory is synced
-afterwards. A simulated disk should lose exactly that.
+A crash may lose any unsynced writes, in any order, in whole 512-byte sectors: each sector is either fully
+written or unchanged. Renames, new files and removals may be lost until the directory is fsynced. A simulated
+disk should model exactly these losses.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Files(Protocol):
     def read(self, path: Path) -> bytes: ...
 
     def read_at(self, path: Path, offset: int, size: int) -> bytes:
-        """Return `size` bytes from this offset on, fewer at the end of the file."""
+        """Return `size` bytes starting at `offset`, or fewer at the end of the file."""
         ...
 
     def rename(self, source: Path, target: Path) -> None: ...
@@ -60,14 +60,14 @@ class Files(Protocol):
         ...
 
     def list_directory(self, path: Path) -> list[str]:
-        """Return the sorted names in the directory, none if it does not exist."""
+        """Return the sorted names in the directory, or an empty list if it does not exist."""
         ...
 
     def sync_directory(self, path: Path) -> None: ...
 
 
-# Open file description locks, as etcd uses them, so that etcd and etcdpy cannot use the same files at once.
-# etcd would not see a lock by flock.
+# Use open file description locks, as etcd does, so that etcd and etcdpy cannot use the same files at once.
+# etcd would not see an flock() lock.
 _LOCK_COMMAND: Final[int | None] = getattr(fcntl, "F_OFD_SETLK", None)
 _WHOLE_FILE: Final = struct.pack("hhqqi0q", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 _HELD_BY_ANOTHER: Final = (errno.EAGAIN, errno.EACCES)
@@ -125,7 +125,7 @@ class RealFiles:
 
     def read_at(self, path: Path, offset: int, size: int) -> bytes:
         with path.open("rb", buffering=0) as file:
-            # A size from a damaged length field must not decide how much memory is allocated.
+            # Cap the read at the file size, so that a corrupt length field cannot cause a huge allocation.
             left = max(os.fstat(file.fileno()).st_size - offset, 0)
             return os.pread(file.fileno(), min(size, left), offset)
 
@@ -154,7 +154,7 @@ class RealFiles:
 
 
 def replace_file(files: Files, path: Path, data: bytes) -> None:
-    """Write a small file and fsync it. After a crash it has its old or its new content."""
+    """Atomically replace a small file and fsync it. A crash leaves either the old or the new content."""
     staging = path.with_name(path.name + ".tmp")
     descriptor = files.open(staging, create=True)
     try:
@@ -177,7 +177,7 @@ def remove_file(files: Files, path: Path) -> bool:
 
 
 def write_all(files: Files, descriptor: int, data: bytes, offset: int) -> None:
-    """Write all data. After a partial write, writing the rest gives the reason as an error."""
+    """Write all of `data`. A short write is continued, so that its cause surfaces as an `OSError`."""
     written = files.pwrite(descriptor, data, offset)
     while written < len(data):
         step = files.pwrite(descriptor, memoryview(data)[written:], offset + written)

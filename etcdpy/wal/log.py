@@ -1,15 +1,14 @@
-"""The write-ahead log of a member: append, fsync, new segments, repair at the start. Format: etcd 3.5's.
+"""A member's write-ahead log, in etcd 3.5's format: append, fsync, segment rotation and startup repair.
 
-A batch is one `pwrite` at a known offset and one `fdatasync`. A segment has its full length from the start,
-so that a sync does not have to write the file's length to the file system's journal. The first write to
-preallocated space still needs that journal. Its sync takes 50 % longer and waits for everything else in the
-journal. Therefore a write sometimes also fills the space behind it with zeros; the syncs after it write data
-only.
+Each batch takes one `pwrite` and one `fdatasync`. Segments are preallocated, so an fsync does not have to
+journal a new file length. However, the first write to preallocated space still goes through the file system's
+journal, and its fsync takes 50 % longer and waits for everything else in the journal. Some writes therefore
+also zero-fill the space after them, so that the following fsyncs write only data.
 
-When a segment is full, the next append begins a new one. After a failed write or sync it is unknown what is
-on disk, so the log refuses everything from then on, and the member has to start again.
+When a segment is full, the next append starts a new one. After a failed write or fsync the state of the disk
+is unknown, so the log rejects all further writes and the member must be restarted.
 
-A log may be used by one thread at a time. It appends encoded entries, of which it only uses the indexes.
+Only one thread at a time may use a log. Entries are opaque bytes; the log uses only their indexes.
 """
 
 from __future__ import annotations
@@ -34,10 +33,10 @@ __all__ = ["Log", "SEGMENT_BYTES", "SEGMENTS_MAX", "exists", "snapshot_records"]
 
 SEGMENT_BYTES: Final = 64_000_000
 SEGMENTS_MAX: Final = 5
-# `Log.held_index` keeps at most so many segments: 1 GiB.
+# Maximum number of segments that `Log.held_index` can retain (1 GiB).
 HELD_SEGMENTS_MAX: Final = 16
 
-# Zeros written ahead: as many bytes as the segment already has, within these limits.
+# Limits for zero-filling ahead of the write offset. Within them, the amount equals the bytes already used.
 AHEAD_BYTES_MIN: Final = 1 << 16
 AHEAD_BYTES_MAX: Final = 1 << 22
 
@@ -55,10 +54,10 @@ def snapshot_records(directory: Path, *, files: Files | None = None) -> list[Sna
 
 
 class Log:
-    """An open log, made by `Log.create` or `Log.open`.
+    """An open log, returned by `Log.create` or `Log.open`.
 
-    `segment_bytes` is the size at which a new segment begins. `segments_max` is the number of segments to
-    keep (0: all). Segments that are still needed are always kept.
+    `segment_bytes` is the size at which a new segment starts. `segments_max` is the number of segments to
+    keep (0 keeps all). Segments needed for recovery are always kept.
     """
 
     def __init__(self, directory: Path, files: Files, segment_bytes: int, segments_max: int) -> None:
@@ -67,17 +66,17 @@ class Log:
         self.last_index = 0
         """Index of the newest entry, or of the newest snapshot record if that is higher."""
         self.held_index = 0
-        """Segments with entries from this index on are kept, unless they are too many. 0 holds none."""
+        """Retain segments with entries from this index on, up to `HELD_SEGMENTS_MAX`. 0 retains none."""
         self._files = files
         self._segment_bytes = segment_bytes
         self._segments_max = segments_max
-        # Needed segments and their descriptors, oldest first.
+        # The segments needed for recovery, with their file descriptors, oldest first.
         self._segments: list[tuple[SegmentName, int]] = []
-        # All segments on disk. It is replaced as a whole, because another thread reads it.
+        # All segments on disk. The list is replaced instead of mutated, because another thread reads it.
         self._names: list[SegmentName] = []
         self._runs = Runs()
         self._offset = 0
-        self._written_to = 0  # the end of the zeros that were written ahead
+        self._written_to = 0  # end offset of the zero-filled region
         self._crc = 0
         self._metadata = b""
         self._hard_state = b""
@@ -96,9 +95,9 @@ class Log:
         segments_max: int = SEGMENTS_MAX,
         files: Files | None = None,
     ) -> Log:
-        """Create a log with these first entries.
+        """Create a log with the given initial entries.
 
-        After a crash, the directory exists completely or not at all.
+        Creation is atomic: after a crash the directory is either complete or absent.
         """
         log = cls(directory, files or RealFiles(), segment_bytes, segments_max)
         log._metadata = metadata
@@ -115,9 +114,9 @@ class Log:
         segments_max: int = SEGMENTS_MAX,
         files: Files | None = None,
     ) -> tuple[Log, Recovered]:
-        """Open a log for appending.
+        """Open a log for appending. Return the log and its contents after `snapshot`.
 
-        Return it with everything after the snapshot. A torn last write is removed.
+        A torn final write is removed.
         """
         log = cls(directory, files or RealFiles(), segment_bytes, segments_max)
         try:
@@ -147,8 +146,8 @@ class Log:
     ) -> tuple[list[bytes], int, int]:
         """Return the frames, and the running CRC and last index after them.
 
-        The log takes these and the hard state over once the frames are written. Otherwise a write that fails,
-        for example for lack of memory, would break the chain of CRCs for the records after it.
+        The caller stores the CRC, the index and the hard state only after the frames are written. Otherwise a
+        failed write, for example for lack of memory, would break the CRC chain for later records.
         """
         frames: list[bytes] = []
         crc, last_index = self._crc, self.last_index
@@ -164,18 +163,18 @@ class Log:
 
     @property
     def is_full(self) -> bool:
-        """Whether the next append begins a new segment, which takes several writes and syncs."""
+        """Whether the next append starts a new segment, which takes several writes and fsyncs."""
         return self._offset >= self._segment_bytes
 
     @property
     def segment_room(self) -> tuple[int, int]:
-        """The bytes that are left in the current segment, and those that the next one will occupy."""
+        """The free bytes in the current segment, and the size of the next segment."""
         return self._segment_bytes - self._offset, self._segment_bytes
 
     def begin_sync(self) -> int:
-        """Begin a sync that the caller carries out. Return the descriptor of the file to sync.
+        """Return the file descriptor for an fsync that the caller performs itself.
 
-        The caller reports the result to `end_sync`. The log must not be used until then.
+        The caller reports the result to `end_sync`, and must not use the log until then.
         """
         assert self._unsynced, f"{self.directory}: nothing to sync"
         return self._segments[-1][1]
@@ -188,7 +187,7 @@ class Log:
         self._unsynced = False
 
     def append_snapshot_record(self, snapshot: SnapshotRecord) -> None:
-        """Write and fsync that a snapshot exists. Its file must be on disk already."""
+        """Append and fsync a snapshot record. The snapshot file must already be on disk."""
         assert snapshot.index == 0 or snapshot.conf_state is not None, (
             f"a snapshot record at {snapshot.index} without configuration"
         )
@@ -214,13 +213,13 @@ class Log:
         return EntryReader(self._files, self.directory, self._runs)
 
     def forget_entries(self) -> None:
-        """Hide all entries so far from readers. Those before a received snapshot may not be committed."""
+        """Hide all existing entries from readers. Entries before a received snapshot may be uncommitted."""
         self._runs.clear()
 
     def release_to(self, index: int) -> None:
-        """Remove segments that only have entries up to `index`, except the number of segments to keep.
+        """Release the segments whose entries are all covered by a snapshot at `index`.
 
-        These entries are in a snapshot.
+        Released segments are deleted once there are more than `segments_max` segments.
         """
         while len(self._segments) > 1 and self._segments[1][0].first_index <= index:
             self._files.close(self._segments.pop(0)[1])
@@ -228,7 +227,7 @@ class Log:
 
     @property
     def releasing_index(self) -> int:
-        """The lowest index at which a snapshot would release a segment, 0 if there is none. Thread-safe."""
+        """The lowest snapshot index that would release a segment, or 0 if there is none. Thread-safe."""
         second = self._segments[1:2]
         return second[0][0].first_index if second else 0
 
@@ -241,7 +240,7 @@ class Log:
         self._remove(self._released(self._names, kept_index))
 
     def _released(self, names: list[SegmentName], kept_index: int) -> list[SegmentName]:
-        """Return the oldest segments that no start reads, as far as they end before `kept_index`."""
+        """Return the oldest segments that recovery no longer needs and that end before `kept_index`."""
         needed, released = self._segments[:1], []
         for position in range(len(names) - 1):
             is_kept = 0 < kept_index < names[position + 1].first_index
@@ -269,7 +268,7 @@ class Log:
         descriptor = open_locked(files, staging / str(name), create=True)
         self._segments.append((name, descriptor))
         try:
-            # Another process may have created the log while it held the lock.
+            # Another process may have created the log before we acquired the lock.
             if exists(self.directory, files=files):
                 raise LogExists(self.directory)
             head = self._encode_head(0)
@@ -313,8 +312,8 @@ class Log:
                 recovered.repaired = self._copy_torn_segment(scan.path)
             self._clear_tail()
         if self._hard_state:
-            # A hard state at the end means that everything before it was synced. Later damage there is then
-            # not taken for a torn write.
+            # Append the hard state to mark all earlier records as fsynced. If they are damaged later,
+            # recovery will not mistake that for a torn write.
             self.append([], self._hard_state, sync=True)
         return recovered
 
@@ -377,7 +376,7 @@ class Log:
         self._unsynced = True
 
     def _remove_partial_write(self, descriptor: int) -> None:
-        """Truncate after a failed write. That needs no space on disk. If it fails, recovery will do it."""
+        """Truncate after a failed write, which works on a full disk. On failure, leave it to recovery."""
         try:
             self._files.truncate(descriptor, self._offset)
         except OSError:
@@ -385,7 +384,7 @@ class Log:
 
     @contextmanager
     def _final_errors(self) -> Iterator[None]:
-        """Turn an `OSError` into a `LogFailed`, after which the log refuses everything."""
+        """Convert an `OSError` to `LogFailed`, after which the log rejects all writes."""
         try:
             yield
         except OSError as error:
@@ -426,7 +425,7 @@ class Log:
     def _purge(self) -> None:
         names = self._names = list_segments(self._files, self.directory)
         surplus = len(names) - self._segments_max if self._segments_max else 0
-        held_index = self.held_index  # another thread sets it
+        held_index = self.held_index  # read once, because another thread sets it
         before = [position for position, name in enumerate(names) if name.first_index <= held_index]
         if held_index and before and len(names) - before[-1] <= HELD_SEGMENTS_MAX:
             surplus = min(surplus, before[-1])
@@ -435,7 +434,7 @@ class Log:
     def _remove(self, unneeded: list[SegmentName]) -> None:
         """Remove the oldest segments first, so that a crash leaves no gap."""
         for name in unneeded:
-            with suppress(FileNotFoundError):  # an operator may have made room
+            with suppress(FileNotFoundError):  # an operator may have deleted it to free space
                 self._files.remove(self.directory / str(name))
         if unneeded:
             self._names = self._names[len(unneeded) :]

@@ -1,6 +1,6 @@
 """Metrics of the log and the snapshot files.
 
-They are not locked, so a scrape may miss the save that is being counted.
+Updates take no lock, so a scrape may miss a save that is still being recorded.
 """
 
 from etcdpy.metrics import Histogram, doubling
@@ -9,7 +9,7 @@ _BOUNDS = doubling(0.001, 14)
 
 
 class WalMetrics:
-    """Times of writes and syncs in seconds, and bytes written."""
+    """Write and fsync durations in seconds, and the number of bytes written."""
 
     __slots__ = ("syncs_s", "writes_s", "written_bytes")
 
@@ -20,7 +20,7 @@ class WalMetrics:
 
 
 class SnapshotFilesMetrics:
-    """Times in seconds of saving a snapshot file: encoding, fsync, and in total."""
+    """Durations of saving a snapshot file, in seconds: encoding, fsync and total."""
 
     __slots__ = ("encodes_s", "saves_s", "syncs_s")
 

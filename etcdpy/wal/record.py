@@ -1,13 +1,13 @@
 """Encode and decode the records of a log segment and their frames.
 
-A frame is a 64-bit little-endian length field, one record, and zeros up to a multiple of eight bytes. The low
-56 bits of the field are the size of the record; when there is padding, the top byte is 0x80 plus the number
-of padding bytes. A record is the message `walpb.Record`: kind, CRC-32C, data. The CRC runs over the data of
-all records so far, across segments, so a record that is lost or swapped breaks the chain. A record of
-kind CRC starts each segment and continues the chain.
+A frame is a 64-bit little-endian length field, one record, and zero padding to a multiple of eight bytes. The
+low 56 bits of the field are the size of the record. If there is padding, the top byte is 0x80 plus the number
+of padding bytes. A record is a `walpb.Record` message: kind, CRC-32C and data. The CRC covers the data of all
+records so far, across segments, so a lost or reordered record breaks the chain. Each segment starts with a
+CRC record that continues the chain.
 
-Both directions are written by hand. Encoding is part of every put. Decoding is stricter than protobuf,
-because the CRC covers the data only: flipped bits in a tag, a kind or the padding have to be found here.
+The encoder is hand-written because it runs for every Put. The decoder is hand-written to be stricter than
+protobuf: the CRC covers only the data, so flipped bits in a tag, a kind or the padding must be detected here.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ __all__ = [
 
 
 class RecordKind(IntEnum):
-    """What the data of a record contains."""
+    """Type of a WAL record."""
 
     METADATA = 1
     ENTRY = 2
@@ -45,7 +45,7 @@ class RecordKind(IntEnum):
 
 
 class BadRecord(Exception):
-    """The bytes at this offset are not a record: damage, or the end of a torn write."""
+    """The bytes at this offset are not a valid record, because of corruption or a torn write."""
 
     def __init__(self, offset: int, reason: str) -> None:
         super().__init__(f"offset {offset}: {reason}")
@@ -57,7 +57,7 @@ FIELD_BYTES: Final = 8
 _LENGTH: Final = Struct("<Q")
 _SIZE_MASK: Final = (1 << 56) - 1
 _PADDINGS: Final = [bytes(count) for count in range(8)]
-# The top byte of the length field, by the number of padding bytes.
+# The top byte of the length field, indexed by the number of padding bytes.
 _PADDING_BYTES: Final = [0] + [0x80 | count for count in range(1, 8)]
 
 _CRC: Final = RecordKind.CRC
@@ -67,22 +67,23 @@ _TAG_KIND: Final = 0x08
 _TAG_CRC: Final = 0x10
 _TAG_DATA: Final = 0x1A
 
-# A CRC of 28 bits or more takes five bytes as a varint: two pairs and its top four bits. That is the case for
-# fifteen of sixteen records, and three look-ups take a third of the time of `encode_varint`.
+# Fifteen of sixteen CRCs exceed 28 bits and encode as a five-byte varint: two byte pairs plus the top four
+# bits. Three table lookups take a third of the time of `encode_varint`.
 _TOP_BITS: Final = [bytes((value,)) for value in range(16)]
 _LONG_CRC: Final = 1 << 28
 
-# All bytes of a frame but CRC and data: length field and tags before the CRC, tag and length of the data,
-# padding. They depend on kind and size only, which repeat a lot. The limit is for a mix of very many sizes.
+# Cache of the frame bytes around the CRC and the data: length field and tags, data tag and length, padding.
+# They depend only on the record's kind and size, which repeat often. The limit bounds memory if sizes vary.
 _FrameParts = tuple[bytes, bytes, bytes]
 _cached_parts: Final[dict[int, _FrameParts]] = {}
 _CACHED_PARTS_MAX: Final = 1 << 14
 
 
 def encode_records(frames: list[bytes], kind: RecordKind, records: list[tuple[int, bytes]], crc: int) -> int:
-    """Append the frames of records of one kind, and return the running CRC after them.
+    """Append the frames for records of one kind to `frames`, and return the running CRC after them.
 
-    Equals `encode_record` for each record, but faster. `records` are (index, data); the index is not used.
+    This is a faster equivalent of calling `encode_record` for each record. `records` are (index, data) pairs;
+    the index is ignored.
     """
     kind_number = int(kind)
     for _, data in records:
@@ -153,7 +154,7 @@ class RecordReader:
             yield self.start, self.kind, self.body
 
     def advance(self) -> bool:
-        """Read the next record. Return False at the end. This takes half the time of iterating."""
+        """Read the next record, or return False at the end. This is twice as fast as iterating."""
         data, offset = self.data, self.offset
         field = read_length(data, offset)
         if field == 0:

@@ -1,9 +1,9 @@
-"""Read a log at the start: from the records of its segments to entries, hard state and metadata.
+"""Replay a log at startup: turn the records of its segments into entries, hard state and metadata.
 
-All segments but the newest were synced before the next one began, so any error in them is damage. The newest
-may end in a torn write (see `torn_write`). Valid records are also checked against each other, because the CRC
-does not cover the kind of a record, and because raft must never get a log with a gap: indexes are
-consecutive, terms do not decrease, and the hard state does not contain a commit index without its entry.
+Every segment but the newest was fsynced before the next one started, so any error in it is corruption. The
+newest may end in a torn write (see `torn_write`). Valid records are also cross-checked, because the CRC does
+not cover a record's kind and Raft must never receive a log with a gap: indexes must be consecutive, terms
+must not decrease, and the commit index must not exceed the last entry.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ __all__ = ["Recovered", "Recovery", "SegmentScan", "SnapshotRecord", "read_snaps
 
 _Message = TypeVar("_Message", bound=Message)
 
-# Constants, because reading an attribute of an enum takes as long as comparing bytes.
+# Module constants, because looking up an enum member costs as much as comparing bytes.
 _METADATA: Final = RecordKind.METADATA
 _ENTRY: Final = RecordKind.ENTRY
 _STATE: Final = RecordKind.STATE
@@ -40,14 +40,14 @@ _TAG_INDEX: Final = 0x18
 _TAG_DATA: Final = 0x22
 _TYPE_MAX: Final = 2
 
-# One election per millisecond reaches this term in nine thousand years. A larger number is something else,
-# such as a member id in a record whose kind was damaged.
+# At one election per millisecond, reaching this term takes nine thousand years. A larger value indicates
+# corruption, such as a member id read from a record whose kind is damaged.
 _TERM_MAX: Final = 1 << 48
 
 
 @dataclass(slots=True, frozen=True)
 class SnapshotRecord:
-    """Record of a snapshot up to `index`, at which the log may be opened.
+    """WAL record of a snapshot that covers the entries up to `index`. The log can be opened at it.
 
     `conf_state` is an encoded ConfState.
     """
@@ -66,10 +66,10 @@ class SnapshotRecord:
 
 @dataclass(slots=True)
 class Recovered:
-    """Content of a log after a snapshot.
+    """The contents of a log after a snapshot.
 
-    `encoded` has the entries as they were written. `repaired` is the path of the copy of a segment with a
-    torn write.
+    `encoded` holds the entries as they were written. If a torn write was removed, `repaired` is the path of a
+    copy of the original segment.
     """
 
     metadata: bytes
@@ -84,10 +84,10 @@ class Recovered:
 
 
 class SegmentScan:
-    """Reads one segment with a `RecordReader`, and distinguishes a torn write at the end from damage.
+    """Reads one segment with a `RecordReader`, and distinguishes a torn final write from corruption.
 
-    At the end, the next record belongs at `offset`, after the running CRC `crc`. `torn` is set if a torn
-    write has to be removed there.
+    After the scan, `offset` is the position for the next record and `crc` is the running CRC there. `torn` is
+    set if a torn write must be removed at that position.
     """
 
     def __init__(self, path: Path, data: bytes, crc: int | None, *, newest: bool) -> None:
@@ -136,7 +136,7 @@ class SegmentScan:
 
 
 class Recovery:
-    """Collects what was written after a snapshot, segment by segment."""
+    """Collects the entries and hard state written after a snapshot, one segment at a time."""
 
     def __init__(self, snapshot: SnapshotRecord) -> None:
         self.metadata: bytes | None = None
@@ -155,7 +155,7 @@ class Recovery:
         return self._snapshot.index + len(self.encoded)
 
     def read_segment(self, scan: SegmentScan) -> None:
-        """Read one segment. Call this in the order of their names."""
+        """Read one segment. Segments must be passed in name order."""
         self._path = scan.path
         head = [_METADATA, RecordKind.CRC]
         record = scan.record
@@ -178,7 +178,7 @@ class Recovery:
             raise CorruptRecord(scan.path, scan.offset, "the segment does not have its first records")
 
     def finish(self, directory: Path) -> Recovered:
-        """Check and return what was read."""
+        """Validate and return the recovered contents of the log."""
         assert self.metadata is not None, f"no segment of {directory} was read"
         if not self._snapshot_found:
             raise MissingSnapshotRecord(
@@ -191,10 +191,9 @@ class Recovery:
                 f"entries up to {state.commit} were committed but the log ends at {self.last_index}",
             )
         if state is not None and self._terms and state.term < self._terms[-1]:
-            # After a crash the entries are on disk, but not the hard state that was written with them. A
-            # member with entries of a term has entered it, and its vote in it was never saved. The corrected
-            # hard state is written to the log, because a lower term after these entries would be taken for
-            # damage.
+            # A crash persisted the entries but not the hard state written with them. The member had entered
+            # the entries' term, and never saved a vote in it. The corrected hard state is written to the log,
+            # because a lower term after these entries would look like corruption.
             state = raft_pb2.HardState(term=self._terms[-1], vote=0, commit=state.commit)
             self.hard_state, self.hard_state_bytes = state, state.SerializeToString()
         return Recovered(self.metadata, state, self.encoded)
@@ -212,8 +211,8 @@ class Recovery:
 
     def _read_entry(self, body: bytes) -> None:
         kind, term, index, data_bytes = read_entry_head(body) or self._parse_entry(body)
-        # If the kind of a hard state's record was damaged, it looks like an entry: its term is the type, its
-        # vote the term, and its commit the index.
+        # A hard state record with a damaged kind parses as an entry: its term becomes the type, its vote the
+        # term, and its commit the index.
         if not index or not 0 < term <= _TERM_MAX:
             raise self._corrupt(f"not a raft entry: index {index}, term {term}")
         if not data_bytes and kind == _CONF_CHANGE:
@@ -221,7 +220,7 @@ class Recovery:
         position = index - self._snapshot.index - 1
         terms = self._terms
         if position < 0:
-            # The entry replaces all that follow it, also those after the snapshot.
+            # This entry overwrites all later indexes, including those after the snapshot.
             terms.clear()
             self.encoded.clear()
             self._term_at_snapshot = term if position == -1 else 0
@@ -232,16 +231,16 @@ class Recovery:
         if term < term_before:
             raise self._corrupt(f"term {term} at index {index} follows {term_before}")
         if position < len(terms):
-            # A new leader has replaced uncommitted entries: those from here on are no longer valid.
+            # A new leader overwrote the uncommitted entries from this index on.
             del terms[position:]
             del self.encoded[position:]
         terms.append(term)
         self.encoded.append(body)
 
     def _parse_entry(self, body: bytes) -> tuple[int, int, int, int]:
-        """Decode an entry for which `read_entry_head` returns None. Return the same values."""
+        """Decode an entry with protobuf, as a fallback for `read_entry_head`. Return the same tuple."""
         entry = _decode(raft_pb2.Entry, self._path, self._offset, body)
-        # A normal entry may have no type. Protobuf also reports no type if it is unknown.
+        # A normal entry may omit its type. Protobuf also treats an unknown type as omitted.
         if body[:1] == bytes((_TAG_TYPE,)) and not entry.HasField("Type"):
             raise self._corrupt(f"not a raft entry: index {entry.Index}, term {entry.Term}")
         return entry.Type, entry.Term, entry.Index, len(entry.Data)
@@ -273,11 +272,11 @@ class Recovery:
 
 
 def read_entry_head(body: bytes) -> tuple[int, int, int, int] | None:
-    """Return type, term, index and length of the data of an entry, or None if protobuf has to decode it.
+    """Return an entry's type, term, index and data length, or None if protobuf has to decode it.
 
-    A log has a hundred thousand entries before the snapshot at which it is opened. Of those only the index
-    matters, and protobuf would decode all of each. Only the form that etcd writes is decoded here: type,
-    term, index and data in this order, without empty data and (since 3.7) without the type of a normal entry.
+    A log can have a hundred thousand entries before the snapshot at which it is opened. Only their indexes
+    matter, but protobuf would decode them in full. This function handles only the form that etcd writes:
+    type, term, index and data in that order, omitting empty data and (since 3.7) the type of a normal entry.
     """
     try:
         kind, offset = (body[1], 2) if body[0] == _TAG_TYPE else (0, 0)
@@ -295,7 +294,7 @@ def read_entry_head(body: bytes) -> tuple[int, int, int, int] | None:
     except (ValueError, IndexError):
         return None
     if min(term, index, data_bytes) < 0 or offset + data_bytes != len(body):
-        return None  # a number of 2**63 or more, or fields behind the data
+        return None  # a number of 2**63 or more, or extra fields after the data
     return kind, term, index, data_bytes
 
 
@@ -315,7 +314,7 @@ def _decode_snapshot(path: Path, offset: int, body: bytes) -> SnapshotRecord:
 
 
 def read_snapshot_records(files: Files, directory: Path) -> list[SnapshotRecord]:
-    """Return the snapshots at which the log may be opened, oldest first. They are known to be committed."""
+    """Return the committed snapshots at which the log may be opened, oldest first."""
     snapshots: list[SnapshotRecord] = []
     commit = 0
     crc: int | None = None

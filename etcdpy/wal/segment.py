@@ -1,9 +1,9 @@
-"""Segment files of the log: names, selection for reading, locking and preparation.
+"""Segment files of the log: naming, selection for reading, locking and preparation.
 
-A name is `<sequence>-<index>.wal`, both in sixteen hexadecimal digits. Sequence numbers count from 0 without
-a gap. The index is the first that the segment may contain. A new segment is prepared under another name:
-filled with zeros to its full length, its first records written, and synced. Then it is renamed, so every
-segment has its first records.
+A segment is named `<sequence>-<index>.wal`, with sixteen hexadecimal digits for each number. Sequence numbers
+are consecutive and start at 0. The index is the first entry index that the segment may contain. A new segment
+is preallocated, given its header records and fsynced under a temporary name, and only then renamed. Every
+segment therefore has a complete header.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def contiguous_end(names: Sequence[SegmentName]) -> Sequence[SegmentName]:
 
 
 def select_segments(directory: Path, names: Sequence[SegmentName], index: int) -> Sequence[SegmentName]:
-    """The segments that hold everything after `index`: from the last that may begin at or before it."""
+    """Return the segments with all entries after `index`, from the last one that starts at or before it."""
     if not names:
         raise MissingSegment(directory, "there is no log here")
     starts = [position for position, name in enumerate(names) if name.first_index <= index]

@@ -1,8 +1,8 @@
 """Raft snapshot files `<term>-<index>.snap`: save, find the newest valid one, purge. Each has a CRC-32C.
 
-A file is written under a name that starts with `tmp`, synced and renamed, so a `.snap` file is complete. A
-snapshot counts only once the log has a record of it, which is written after the file. A damaged file is
-renamed to `*.broken`. Then the next older one is used, if the log still has the segments after it.
+A file is written under a name that starts with `tmp`, then fsynced and renamed, so a `.snap` file is always
+complete. A snapshot is used only if the log has a record of it, which is written after the file. A damaged
+file is renamed to `*.broken`, and the previous snapshot is used instead if the log still reaches back to it.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class SnapshotFiles:
         files.sync_directory(self.directory)
 
     def newest(self, records: Iterable[SnapshotRecord]) -> raft_pb2.Snapshot | None:
-        """Return the newest valid snapshot of which the log has a record."""
+        """Return the newest valid snapshot that matches one of the log's snapshot `records`."""
         wanted = {(record.term, record.index) for record in records}
         for snapshot in self.valid_snapshots():
             if (snapshot.metadata.term, snapshot.metadata.index) in wanted:
@@ -104,7 +104,7 @@ class SnapshotFiles:
             self._files.remove(self.directory / name)
 
     def remove_temporary_files(self) -> None:
-        """Remove the files of interrupted saves. Call this at the start, before any save."""
+        """Remove files left by interrupted saves. Call this at startup, before any save."""
         for name in self._files.list_directory(self.directory):
             if name.startswith("tmp"):
                 self._files.remove(self.directory / name)

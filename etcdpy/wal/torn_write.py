@@ -1,17 +1,17 @@
-"""Distinguish a torn last write, which is removed, from damage, which is an error.
+"""Distinguish a torn final write, which is removed, from corruption, which is an error.
 
-A crash may interrupt the last write. It was not acknowledged, so it can be removed. Damage to older records
-looks similar, but removing those would lose acknowledged requests. A crash can only do this (see `files`):
-the file ends early, or whole sectors of the write are missing. A missing sector reads as zeros, because
-segments are filled with zeros.
+A crash may interrupt the last write. That write was never acknowledged, so it can be removed. Corruption of
+older records looks similar, but removing them would lose acknowledged requests. A crash can have only two
+effects (see `files`): the file ends early, or whole sectors of the write are missing. A missing sector reads
+as zeros, because segments are preallocated.
 
-So an invalid record is torn only if the file ends inside it or one of its sectors is all zeros. Damage to a
-value with many zeros may look like that too. Therefore two more conditions apply:
+An invalid record therefore counts as torn only if the file ends inside it or one of its sectors is all zeros.
+A corrupt record whose value has many zeros could pass that test, so two more conditions apply:
 
-- The length field must match the head of the record. If a damaged length field that points past the end of
-  the file counted as a torn write, everything after it would be lost.
-- No later write may follow. Entries are synced before the next append, so a record before a complete later
-  append was synced.
+- The length field must agree with the record's header. Otherwise a corrupt length field that points past the
+  end of the file would discard everything after it.
+- No later append may follow. Entries are fsynced before the next append, so a complete later append proves
+  that the record was fsynced.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ __all__ = ["content_end", "is_torn"]
 
 SECTOR_BYTES: Final = 512
 _BLOCK: Final = bytes(1 << 16)
-# The longest head before the data: three tags, a kind, and CRC and length of at most ten bytes each.
+# Maximum size of a record header: three tags, the kind, and a CRC and a length of up to ten bytes each.
 _HEAD_BYTES_MAX: Final = 24
 
 
@@ -44,12 +44,12 @@ def is_torn(data: bytes, offset: int) -> bool:
             return _is_start_missing(data, offset)
         size, end = read_sizes(offset, field)
     except BadRecord:
-        # A length field lies within one sector, so it is damaged, unless the file ends inside it.
+        # A length field never spans two sectors, so it can be torn only if the file ends inside it.
         return len(data) - offset < FIELD_BYTES
     missing = _first_missing(data, offset, offset + FIELD_BYTES + size)
     if missing == len(data) and end <= len(data):
         return False
-    if missing >= offset + FIELD_BYTES + min(size, _HEAD_BYTES_MAX):  # the whole head is there
+    if missing >= offset + FIELD_BYTES + min(size, _HEAD_BYTES_MAX):  # the whole header was written
         try:
             read_head(data, offset + FIELD_BYTES, size)
         except BadRecord:
@@ -60,11 +60,10 @@ def is_torn(data: bytes, offset: int) -> bool:
 def _has_later_write(data: bytes, offset: int) -> bool:
     """Whether valid records of a later append follow an invalid record that ends at `offset`.
 
-    One append is entries, then one hard state. Opening a log appends the hard state again, so that everything
-    before it counts as synced.
+    An append consists of entries followed by one hard state. Opening a log appends the hard state again, so
+    that everything before it counts as fsynced.
 
-    The CRC of the invalid record may be what is damaged. Therefore the chain starts at the CRC of the record
-    after it.
+    The invalid record's CRC may itself be corrupt, so the CRC chain restarts from the next record.
     """
     try:
         size, end = read_sizes(offset, read_length(data, offset))
@@ -86,9 +85,9 @@ def _is_start_missing(data: bytes, offset: int) -> bool:
         return False
     if sector_end - offset > FIELD_BYTES:
         return True
-    # The field was the last one in its sector, so all other sectors of the write may be on disk. But if the
-    # size of a record is a power of two, one flipped bit also makes its field zero. Then a later write shows
-    # that it is damage.
+    # The length field is the last thing in its sector, so all other sectors of the write may be on disk. But
+    # if the record size is a power of two, a single flipped bit also zeroes the field. A later append proves
+    # that this is such corruption and not a torn write.
     start, size = offset + FIELD_BYTES, 2 * FIELD_BYTES
     while start + size <= len(data):
         try:
@@ -101,9 +100,9 @@ def _is_start_missing(data: bytes, offset: int) -> bool:
 
 
 def _first_missing(data: bytes, offset: int, end: int) -> int:
-    """Return the start of the first sector of zeros after that of `offset`, or the end of the file.
+    """Return the offset of the first all-zero sector after the sector of `offset`, or the file size.
 
-    `end` excludes the padding, because a sector with only padding always looks missing.
+    `end` excludes the padding, because a sector that holds only padding always looks missing.
     """
     start = offset - offset % SECTOR_BYTES + SECTOR_BYTES
     while start < min(end, len(data)):
