@@ -1,8 +1,8 @@
 """Logins and new passwords: bcrypt runs in a worker thread before anything is proposed.
 
 So a password never gets into the log, and bcrypt, which is slow on purpose, does not block the event loop.
-The user may be changed or removed while a password is being checked. If the auth revision has changed when
-the login has been applied, the login is repeated.
+The user may be changed or removed while a password is being checked. If the stored hash differs when the
+login has been applied, the login is repeated. Other changes do not count, so they cannot starve logins.
 
 Passwords wait in a `CallerQueue` until a thread is free. Nothing is hashed or proposed for a caller that has
 gone. The queue needs no limit of its own, because the client port limits the open calls.
@@ -88,9 +88,6 @@ class Logins:
     def _log_in(
         self, request: pb.AuthenticateRequest, done: Done, caller: Caller | None, prefix: str = ""
     ) -> None:
-        auth = self._member.state.auth
-        checked_revision = auth.revision
-
         def compared(is_right: bool | None, error: Exception | None) -> None:
             if error is not None:
                 done(Result(error=error))
@@ -104,18 +101,24 @@ class Logins:
                 done(Result(error=AuthFailed()))
 
         def applied(result: Result) -> None:
-            if result.error is None and self._member.state.auth.revision != checked_revision:
+            if result.error is None and not self._has_hash(request.name, hashed):
                 self._log_in(request, done, caller)
             else:
                 done(result)
 
         try:
-            hashed = auth.password_hash_of(request.name)
+            hashed = self._member.state.auth.password_hash_of(request.name)
         except AuthError as refusal:
             done(Result(error=refusal))
             return
         compare = partial(passwords.password_matches, prefix + request.password, hashed)
         self._add(_Job(compare, compared, caller), request.name)
+
+    def _has_hash(self, username: str, hashed: bytes) -> bool:
+        try:
+            return self._member.state.auth.password_hash_of(username) == hashed
+        except AuthError:
+            return False
 
     def _propose(self, username: str, applied: Done, done: Done) -> None:
         try:

@@ -55,6 +55,34 @@ def test_login_of_an_unknown_user_also_compares_a_password(backend: Backend) -> 
     assert worker.jobs == 3  # that of root also with a byte order mark
 
 
+@pytest.mark.parametrize(
+    ("change", "arguments", "error"),
+    [
+        ("role_add", pb.AuthRoleAddRequest(name="other"), None),
+        ("user_change_password", pb.AuthUserChangePasswordRequest(name="ann", password="new"), AuthFailed),
+        ("user_delete", pb.AuthUserDeleteRequest(name="ann"), AuthFailed),
+    ],
+)
+def test_only_a_change_of_the_password_repeats_a_login(backend, change, arguments, error):
+    auth = store_with_root(backend, SimpleTokens(300, lambda: 0.0))
+    auth.user_add(pb.AuthUserAddRequest(name="ann", password="pw"))
+    proposed = []
+    member = SimpleNamespace(
+        state=SimpleNamespace(auth=auth),
+        clock=lambda: 0.0,
+        is_stopped=False,
+        confirm_read=lambda done: done(None),
+        propose=lambda kind, data, done: proposed.append(done),
+        log=SimpleNamespace(warn=lambda *_, **__: None),
+    )
+    worker, results = ImmediateWorker(), []
+    Logins(member, worker, 1).authenticate(pb.AuthenticateRequest(name="ann", password="pw"), results.append)
+    getattr(auth, change)(arguments)
+    proposed[0](Result())
+    assert [result.error and type(result.error) for result in results] == [error]
+    assert worker.jobs == (2 if error else 1)
+
+
 def test_signed_token_is_invalid_after_a_change_of_the_password(backend: Backend) -> None:
     tokens = JwtTokens("HS256", Keys(b"secret", b"secret"), 300, lambda: 0.0)
     auth = store_with_root(backend, tokens)
