@@ -1,13 +1,12 @@
-"""The HTTP/2 engine of a server connection: parses received frames and checks all rules of RFC 9113.
+"""The HTTP/2 engine for one server connection: parses received frames and enforces RFC 9113.
 
-`receive_data` parses the input in one pass and calls one method per frame, from a table indexed by frame
-type. Each phase of the connection has a table of its own: before the peer's SETTINGS only SETTINGS is
-allowed, inside a header block only CONTINUATION, and after the end frames are ignored. So the common path
-does not check the phase. Unfinished frames are kept for the next call, and so is everything beyond
-`frames_max`.
+`receive_data` parses the input in one pass and dispatches each frame through a table indexed by frame type.
+Each connection phase has its own table, so the common path needs no phase checks. Before the peer's SETTINGS
+only SETTINGS is allowed, inside a header block only CONTINUATION, and after closing all frames are ignored.
+Incomplete frames and frames beyond `frames_max` are buffered for the next call.
 
-Faults of the peer never leave the engine as exceptions. A `StreamFault` becomes RST_STREAM and `on_reset`; a
-`ConnectionFault` becomes GOAWAY, `on_reset` for every open stream, and `closed`.
+Protocol errors by the peer never escape as exceptions. A `StreamFault` results in RST_STREAM and `on_reset`.
+A `ConnectionFault` results in GOAWAY and `on_reset` for every open stream, and sets `closed`.
 """
 
 from collections.abc import Callable
@@ -35,7 +34,7 @@ _HALF_CLOSED_REMOTE: Final = State.HALF_CLOSED_REMOTE
 _SHUTDOWN_PING: Final = b"\0drain\0\0"
 _KEEPALIVE_PING: Final = b"\0alive\0\0"
 _SKIPPED_RANGES_MAX: Final = 64
-"""Remembered ranges of skipped stream ids. Beyond that, using a skipped id gets a less exact error code."""
+"""Maximum ranges of skipped stream IDs to track. Untracked skipped IDs get a less precise error code."""
 
 FRAMES_UNLIMITED: Final = 1 << 31
 
@@ -43,14 +42,14 @@ _FrameMethod = Callable[[int, int, bytes, int, int], None]
 
 
 def _ignore(*arguments: object) -> None:
-    """Replace the frame methods and the callbacks after the end of the connection."""
+    """Do nothing. This replaces the frame handlers and callbacks once the connection is closed."""
 
 
 class Engine(ReceiveWindows):
-    """The server's side of one connection. `now` is monotonic time in seconds.
+    """The server side of one HTTP/2 connection. `now` arguments are monotonic time in seconds.
 
     Args:
-        memory: counts the queued data, together with that of other connections.
+        memory: the counter for queued data, shared with other connections.
     """
 
     def __init__(
@@ -67,16 +66,16 @@ class Engine(ReceiveWindows):
         self.closed = False
         """The connection has ended: write what `data_to_send` still returns, then close the transport."""
         self.fault: ConnectionFault | None = None
-        """Why the connection has ended; None if `close` ended it."""
+        """The error that ended the connection, or None if it is open or was ended by `close`."""
         self.is_stalled = False
-        """The fault is that the peer did not read."""
+        """Whether the connection was closed because the peer stopped reading."""
         self.has_more = False
         """`receive_data` stopped at one of its limits. Call it again, with b"" if no data has arrived."""
         self.is_draining = False
-        """New streams are refused: the graceful shutdown is past its second GOAWAY."""
+        """Whether a graceful shutdown has sent its second GOAWAY, so that new streams are refused."""
         self._unparsed = b""
         self._next_frame_start = 0
-        """Position in the data being parsed. A frame method may advance it to consume more frames."""
+        """Offset of the next frame in the input. A frame handler may advance it to consume more frames."""
         self._preface_left = frames.PREFACE
         self._build_tables()
         # Requests.
@@ -96,7 +95,7 @@ class Engine(ReceiveWindows):
         self._block_stream_id = 0
         self._block_flags = 0
         self._block_deadline = inf
-        # Floods and timeouts.
+        # Flood protection and timeouts.
         self._peer_resets = TokenBucket(limits.peer_resets_burst, limits.peer_resets_per_second, now)
         self._our_resets = TokenBucket(limits.our_resets_burst, limits.our_resets_per_second, now)
         self._settings = TokenBucket(limits.settings_burst, limits.settings_per_second, now)
@@ -107,11 +106,11 @@ class Engine(ReceiveWindows):
         self._shutdown_deadline = inf
         self._stalls = StallCheck(limits, now)
         self._granted_bytes = self._send_window
-        """All that the peer has ever added to the window of the connection."""
+        """Total connection-level send window that the peer has granted so far, in bytes."""
         self._send_preface()
 
     def _build_tables(self) -> None:
-        """Build the tables of frame methods, indexed by frame type, for each phase of the connection."""
+        """Build the dispatch tables, indexed by frame type, for each phase of the connection."""
         self._usual_table: tuple[_FrameMethod, ...] = (
             self._on_data,
             self._on_headers,
@@ -133,7 +132,7 @@ class Engine(ReceiveWindows):
         self._table: tuple[_FrameMethod, ...] = tuple(preface)
 
     def _send_preface(self) -> None:
-        """Send the server's SETTINGS, and enlarge the window of the connection."""
+        """Send the server's SETTINGS and enlarge the connection's receive window."""
         limits = self._limits
         values = {
             frames.SETTING_MAX_CONCURRENT_STREAMS: limits.streams_max,
@@ -148,7 +147,7 @@ class Engine(ReceiveWindows):
         if extra:
             self._write_control(frames.encode_window_update(0, extra))
 
-    # Called by the layer above and by the owner of the transport.
+    # Public interface, used by the application and by the owner of the transport.
 
     @property
     def open_streams(self) -> int:
@@ -161,9 +160,9 @@ class Engine(ReceiveWindows):
         return self.is_draining and not self._streams and not self._output
 
     def shutdown(self, now: float) -> None:
-        """Start a graceful shutdown (section 6.8): running requests finish, new ones are refused.
+        """Start a graceful shutdown (RFC 9113 section 6.8): finish running requests and refuse new ones.
 
-        `drained` is true at its end.
+        `drained` becomes true when the shutdown is complete.
         """
         if self.closed or self.is_draining or self._shutdown_deadline != inf:
             return
@@ -172,7 +171,7 @@ class Engine(ReceiveWindows):
         self._shutdown_deadline = now + self._limits.shutdown_seconds
 
     def close(self, code: ErrorCode = ErrorCode.NO_ERROR, reason: str = "") -> None:
-        """End the connection at once."""
+        """Send GOAWAY and end the connection immediately."""
         if not self.closed:
             self._end_connection(code, reason)
 
@@ -192,11 +191,11 @@ class Engine(ReceiveWindows):
         frames_max: int = FRAMES_UNLIMITED,
         response_bytes_max: int = BYTES_UNLIMITED,
     ) -> None:
-        """Handle data from the transport, in chunks of any size. Call `data_to_send` afterwards.
+        """Process a chunk of any size from the transport. Call `data_to_send` afterwards.
 
-        Stops after `frames_max` frames, or when the responses to them have queued more than
-        `response_bytes_max`; the rest is kept and `has_more` is set. The frames of a request that arrives
-        whole count as one.
+        Parsing stops after `frames_max` frames, or once their responses have queued more than
+        `response_bytes_max` bytes. The remaining input is then buffered and `has_more` is set. A request
+        handled on the fast path counts as one frame.
         """
         self.has_more = False
         if self.closed:
@@ -216,13 +215,13 @@ class Engine(ReceiveWindows):
             self._fail(fault)
 
     def tick(self, now: float, unread_seconds: float = inf) -> int:
-        """Check timeouts; call it about once a second, and `data_to_send` afterwards.
+        """Enforce timeouts. Call this about once per second, followed by `data_to_send`.
 
         Args:
-            unread_seconds: given while memory is short. It limits how long any data may stay unread.
+            unread_seconds: how long any queued data may stay unread. Passed only under memory pressure.
 
         Returns:
-            The number of streams that were reset because they are not read.
+            The number of streams that were reset because the peer was not reading them.
         """
         if self.closed:
             return 0
@@ -278,7 +277,8 @@ class Engine(ReceiveWindows):
 
     def _fail(self, fault: ConnectionFault) -> None:
         if not self.closed:
-            self.fault = ConnectionFault(fault.code, fault.reason)  # no traceback: it refers to the engine
+            # Copy it: the traceback would form a reference cycle
+            self.fault = ConnectionFault(fault.code, fault.reason)
             self._end_connection(fault.code, fault.reason)
 
     def _end_connection(self, code: ErrorCode, reason: str) -> None:
@@ -296,10 +296,10 @@ class Engine(ReceiveWindows):
             self._deliver_reset(stream_id, code)
 
     def _fail_stream(self, stream_id: int, code: ErrorCode, reason: str) -> None:
-        """Reset a stream because of the peer's error. Too many such errors end the connection.
+        """Reset a stream after a protocol error by the peer. Too many such errors close the connection.
 
-        They are an attack: the server may go on working on each request, while the peer no longer counts its
-        stream.
+        A flood of stream errors is an attack (MadeYouReset): the server may keep working on each request,
+        while the stream no longer counts against the peer's concurrency limit.
         """
         if not self._our_resets.take(self._now):
             raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, f"too many stream errors, last: {reason}")
@@ -329,7 +329,7 @@ class Engine(ReceiveWindows):
         return data[count:]
 
     def _parse(self, data: bytes, frames_max: int, queued_bytes_max: int) -> int:
-        """Handle whole frames; return the position of the first byte that was not handled."""
+        """Process the complete frames in `data` and return the offset of the first unprocessed byte."""
         frame_bytes_max = self._limits.frame_bytes_max
         size = len(data)
         position = 0
@@ -347,7 +347,7 @@ class Engine(ReceiveWindows):
             flags, stream_id = data[position + 4], read_u32(data, position + 5) & STREAM_ID_MAX
             self._next_frame_start = end
             if frame_type == HEADERS and self._table is self._usual_table:
-                self._on_headers(flags, stream_id, data, start, end)  # compiled, the table is the slower way
+                self._on_headers(flags, stream_id, data, start, end)  # direct call: faster when compiled
             else:
                 self._table[min(frame_type, 10)](flags, stream_id, data, start, end)
             position = self._next_frame_start
@@ -374,7 +374,7 @@ class Engine(ReceiveWindows):
         return self._resets.state_of(stream_id)
 
     def _accepts(self, frame_type: int, stream_id: int, stream: Stream | None) -> bool:
-        """Return whether the stream's state allows a frame. If not, apply the verdict of `verdict_on`."""
+        """Return whether the stream's state allows this frame type. If not, apply the error handling."""
         if stream_id == 0:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"frame type {frame_type} on stream 0")
         verdict = verdict_on(frame_type, self._closed_state(stream_id) if stream is None else stream.state)
@@ -440,7 +440,7 @@ class Engine(ReceiveWindows):
             self._deliver_data(stream_id, data[start:end], False)
 
     def _check_stream_window(self, stream_id: int, stream: Stream, ended: int) -> bool:
-        """Return the window to the peer, unless the stream needs none. False if the peer has exceeded it."""
+        """Check the stream's receive window and replenish it if needed. Return False if it is exceeded."""
         if stream.received_bytes > self._stream_window:
             self._fail_stream(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "more DATA than the stream's window")
             return False
@@ -449,7 +449,7 @@ class Engine(ReceiveWindows):
         return True
 
     def _count_content(self, stream_id: int, stream: Stream, length: int, ended: int) -> bool:
-        """Check the length of the content against `content-length` (section 8.1.1); False if it is wrong."""
+        """Count received body bytes against `content-length`. On a mismatch, reset and return False."""
         assert stream.content_bytes_left is not None, stream_id
         stream.content_bytes_left -= length
         if stream.content_bytes_left < 0 or (ended and stream.content_bytes_left):
@@ -505,10 +505,10 @@ class Engine(ReceiveWindows):
         raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "CONTINUATION without HEADERS")
 
     def _take_whole_request(self, stream_id: int, data: bytes, start: int, end: int) -> bool:
-        """Fast path of the usual request: a known header block, and one frame with the whole body.
+        """Handle a typical request on the fast path: a cached header block and a body in one DATA frame.
 
-        Handles all frames of the request as `_take_block`, `_on_window_update` and `_on_data` would one by
-        one. Returns False and changes nothing if the request is not of this form.
+        The effect is the same as passing the frames to `_take_block`, `_on_window_update` and `_on_data` one
+        by one. For any other request, return False without changing any state.
         """
         position = self._next_frame_start
         size = len(data)
@@ -561,13 +561,13 @@ class Engine(ReceiveWindows):
     def _take_block(self, stream_id: int, ended: int, block: bytes) -> None:
         """Handle a complete header block.
 
-        It is always decoded, even for a refused stream, to keep the decoder's table in step with the peer's.
+        The block is decoded even for a refused stream, to keep the HPACK table in sync with the peer's.
         """
         if stream_id <= self._last_stream_id or not stream_id & 1:
             self._take_trailers(stream_id, ended, self._decoder.decode(block))
             return
         if stream_id - self._last_stream_id > 2 and len(self._skipped_ids) < _SKIPPED_RANGES_MAX:
-            # Skipped ids can never be used (section 5.1.1).
+            # Skipped stream IDs can never be used later (RFC 9113 section 5.1.1).
             self._skipped_ids.append(range(self._last_stream_id + 1, stream_id))
         self._last_stream_id = stream_id
         headers = self._cached_requests.get(block) or self._cache.find_similar(block)
@@ -633,10 +633,10 @@ class Engine(ReceiveWindows):
         else:
             self._fail_stream(stream_id, ErrorCode.REFUSED_STREAM, "too many requests at once")
 
-    # The other frame types.
+    # Handlers for the remaining frame types.
 
     def _on_priority(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
-        """Check and count PRIORITY (section 6.3), and otherwise ignore it, as RFC 9113 recommends."""
+        """Validate and rate-limit a PRIORITY frame, but ignore its content, as RFC 9113 recommends."""
         if stream_id == 0:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "PRIORITY on stream 0")
         self._count_empty_frame()
@@ -695,7 +695,7 @@ class Engine(ReceiveWindows):
         elif name == frames.SETTING_MAX_FRAME_SIZE:
             if not frames.FRAME_BYTES_DEFAULT <= value <= frames.FRAME_BYTES_LARGEST:
                 raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"maximum frame size of {value}")
-            # A frame cannot be interrupted: one as large as a whole write would block the other streams.
+            # Cap the frame size: frames cannot be interleaved, so a huge one would block other streams.
             self._peer_frame_bytes_max = min(
                 value, max(self._limits.write_bytes // 4, frames.FRAME_BYTES_DEFAULT)
             )
@@ -714,7 +714,7 @@ class Engine(ReceiveWindows):
         raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "clients cannot push")
 
     def _on_ping(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
-        """Handle PING (section 6.7). It is acknowledged even if it is one too many."""
+        """Handle PING (section 6.7). A PING is acknowledged even if it exceeds the rate limit."""
         if stream_id:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "PING on a stream")
         if end - start != 8:
@@ -732,7 +732,7 @@ class Engine(ReceiveWindows):
             raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too_many_pings")
 
     def _on_goaway(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
-        """Handle GOAWAY (section 6.8). It forbids new streams from this side, and a server opens none."""
+        """Validate a GOAWAY (section 6.8). It has no effect, because a server never opens streams."""
         if stream_id:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "GOAWAY on a stream")
         if end - start < 8:
@@ -740,7 +740,7 @@ class Engine(ReceiveWindows):
         self._count_empty_frame()
 
     def _on_window_update(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
-        """Enlarge a send window (section 6.9)."""
+        """Handle WINDOW_UPDATE by enlarging a send window (section 6.9)."""
         if end - start != 4:
             raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "WINDOW_UPDATE of a wrong size")
         increment = int.from_bytes(data[start:end], "big") & WINDOW_MAX
@@ -765,5 +765,5 @@ class Engine(ReceiveWindows):
             self._mark_ready(stream_id, stream)
 
     def _on_unknown(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
-        """Count a frame of an unknown type, and otherwise ignore it (section 4.1)."""
+        """Ignore a frame of unknown type (section 4.1), but count it against the flood limit."""
         self._count_empty_frame()

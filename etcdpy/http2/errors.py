@@ -28,7 +28,7 @@ class ErrorCode(IntEnum):
 
 
 class Http2Fault(Exception):
-    """Base class. `reason` is sent in the debug data of GOAWAY."""
+    """Base class of HTTP/2 protocol errors. `reason` is sent as the debug data of GOAWAY."""
 
     def __init__(self, code: ErrorCode, reason: str) -> None:
         super().__init__(code, reason)

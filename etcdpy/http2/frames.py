@@ -1,6 +1,6 @@
-"""Frame layout of RFC 9113 (sections 4 and 6): constants, the frame header, and encoders for control frames.
+"""HTTP/2 frame layout (RFC 9113 sections 4 and 6): constants, the frame header and control frame encoders.
 
-DATA and HEADERS are encoded in `sender`, without a function call: there may be a hundred thousand a second.
+`sender` encodes DATA and HEADERS inline to save a function call, because there can be 100,000 per second.
 """
 
 from struct import Struct
@@ -19,7 +19,7 @@ GOAWAY: Final = 0x7
 WINDOW_UPDATE: Final = 0x8
 CONTINUATION: Final = 0x9
 UNKNOWN: Final = 0xA
-"""Stands for every type that RFC 9113 does not define."""
+"""A placeholder for all frame types that RFC 9113 does not define."""
 
 FLAG_END_STREAM: Final = 0x1
 FLAG_ACK: Final = 0x1
@@ -41,7 +41,7 @@ WINDOW_DEFAULT: Final = 65_535
 FRAME_BYTES_DEFAULT: Final = 16_384
 FRAME_BYTES_LARGEST: Final = 0xFFFFFF
 
-# Length (one byte and two bytes), type, flags, stream id.
+# Frame header: 24-bit length (split into 8 and 16 bits), type, flags, stream ID.
 FRAME_HEADER: Final = Struct(">BHBBL")
 SETTING: Final = Struct(">HL")
 _HEADER_AND_WORD: Final = Struct(">BHBBLL")

@@ -9,22 +9,22 @@ if TYPE_CHECKING:
 
 
 class Handler(Protocol):
-    """Callbacks for events. They may call the engine's sending methods, but must not raise."""
+    """Callbacks for HTTP/2 events. They may call the engine's sending methods, but must not raise."""
 
     def on_headers(self, stream_id: int, headers: RequestHeaders, end_stream: bool) -> None:
-        """A new request has started; with `end_stream` it has no body."""
+        """Called when a request starts. If `end_stream` is true, the request has no body."""
 
     def on_request(self, stream_id: int, headers: RequestHeaders, data: bytes) -> None:
-        """A new request has arrived with its whole body. Replaces `on_headers` and the only `on_data`."""
+        """Called instead of `on_headers` and `on_data` when a request arrives with its whole body."""
 
     def on_data(self, stream_id: int, data: bytes, end_stream: bool) -> None:
-        """The next part of the body has arrived. The last one may be empty."""
+        """Called with the next chunk of the request body. The last chunk may be empty."""
 
     def on_trailers(self, stream_id: int, trailers: tuple[tuple[str, str], ...]) -> None:
-        """The request has ended with these trailers."""
+        """Called when a request ends with trailers."""
 
     def on_reset(self, stream_id: int, code: int) -> None:
-        """The stream has ended early, by a reset, an error of the peer, or the end of the connection."""
+        """Called when a stream ends early because of a reset, a protocol error or a closed connection."""
 
     def on_writable(self, stream_id: int) -> None:
-        """The queue of a stream has shrunk to `Limits.writable_bytes` after it was longer."""
+        """Called when a stream's send queue has drained back down to `Limits.writable_bytes`."""

@@ -1,8 +1,8 @@
-"""Validation of header fields (RFC 9113 sections 8.2 and 8.3), request headers, prepared response headers.
+"""Header validation (RFC 9113 sections 8.2 and 8.3), request headers and pre-encoded response headers.
 
-A field is validated once, when it is decoded from a literal. The result stays with it in the dynamic table:
-`Field` is (name, value, kind, size). Building a request from fields of the table then only checks their
-kinds.
+A field is validated once, when it is decoded from an HPACK literal. The result is stored in the dynamic table
+as the `kind` in `Field`, which is (name, value, kind, size). Building a request from indexed fields therefore
+only needs to check their kinds.
 """
 
 import re
@@ -19,7 +19,7 @@ from etcdpy.http2.frames import (
 )
 
 Field = tuple[str, str, int, int]
-"""Name, value, kind (one of the numbers below), size as RFC 7541 section 4.1 counts it."""
+"""A header field: name, value, kind (a constant below), and size as defined in RFC 7541 section 4.1."""
 
 REGULAR: Final = 0
 METHOD: Final = 1
@@ -35,7 +35,7 @@ FIELD_OVERHEAD_BYTES: Final = 32
 _BAD_NAME: Final = re.compile(r"[\x00-\x20A-Z\x7f-\xff:]|^$")
 _NUMBER: Final = re.compile(r"[0-9]{1,18}")
 _TE: Final = -1
-"""Used by `make_field` only: `te` is regular if its value is "trailers"."""
+"""The kind of the `te` header inside `make_field`. The header is valid only with the value "trailers"."""
 _KIND_BY_NAME: Final = {
     ":method": METHOD,
     ":scheme": SCHEME,
@@ -83,11 +83,11 @@ def make_field(name: str, value: str) -> Field:
 class RequestHeaders:
     """The validated headers of a request.
 
-    One object may be delivered for many requests, because clients repeat header blocks. So it must not be
-    changed, except for `memo`, where the layer above can store what it derives from the headers.
+    Clients repeat header blocks, so one object may be shared by many requests. Do not modify it, except for
+    `memo`, where the application can cache values derived from the headers.
 
-    Requests that differ in one field only have an object each. `base` is the shared object with the headers
-    without that field, and `extra_field` is the field. Both are None for other requests.
+    Requests that differ in only one field each get their own object. In that case, `base` is the shared
+    object without that field, and `extra_field` is the field. Otherwise both are None.
     """
 
     __slots__ = (
@@ -118,7 +118,7 @@ class RequestHeaders:
         self._position = 0
 
     def with_field(self, position: int, field: Field) -> "RequestHeaders":
-        """Return these headers with one more regular field at `position` of `fields`."""
+        """Return a copy of these headers with a regular field inserted at `position` in `fields`."""
         headers = RequestHeaders(self._pseudo, self._fields, self.content_length)
         headers.base = self
         headers.extra_field = (field[0], field[1])
@@ -148,7 +148,7 @@ def _malformed(reason: str) -> StreamFault:
 
 
 def _parse_length(length: int | None, field: Field) -> int:
-    """Parse a `content-length` field. It must agree with `length`, the value of an earlier one."""
+    """Parse a `content-length` field. `length` is the value of an earlier one, which must match."""
     value = int(field[1])
     if length is not None and length != value:
         raise _malformed("two different content-length")
@@ -233,13 +233,13 @@ class PreparedHeaders:
         self.size = length + 9
         flags = FLAG_END_HEADERS
         self.prefix = FRAME_HEADER.pack(0, length, HEADERS, flags, 0)[:5]
-        """The frame header up to the stream id."""
+        """The HEADERS frame header, without the trailing stream ID."""
         self.end_prefix = FRAME_HEADER.pack(0, length, HEADERS, flags | FLAG_END_STREAM, 0)[:5]
-        """The same, with END_STREAM."""
+        """Like `prefix`, but with the END_STREAM flag set."""
 
     def __repr__(self) -> str:
         return f"PreparedHeaders({self.block!r})"
 
 
 HeaderList = Sequence[tuple[str, str]]
-"""Response headers that are not prepared: names in lower case, latin-1 values, pseudo-header fields first."""
+"""Unencoded response headers: lower-case names, latin-1 values, pseudo-header fields first."""

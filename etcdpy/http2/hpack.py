@@ -1,9 +1,9 @@
 """Encoder and decoder for HPACK header compression (RFC 7541).
 
-The decoder keeps the static and the dynamic table in one list, so that resolving an index is one list access:
-entry 62 is the newest. Between two changes of the dynamic table equal bytes mean equal headers, so the
-decoder reports each change (`on_table_change`) and `request_cache` can reuse decoded blocks. A header list
-that is too large is decoded to its end, but not kept: the table must stay in step with the peer's.
+The decoder keeps the static and the dynamic table in one list, so that resolving an index is one list access;
+entry 62 is the newest. While the dynamic table is unchanged, identical bytes decode to identical headers. The
+decoder therefore reports each change (`on_table_change`), which lets `request_cache` reuse decoded blocks. An
+oversized header list is decoded completely and then discarded, to keep the table in sync with the peer's.
 
 The encoder adds a field to the dynamic table unless it is secret or large. Headers that are the same on every
 stream are encoded once, by `encode_static`, which uses no dynamic table.
@@ -89,18 +89,18 @@ for _index, _pair in enumerate(_STATIC, 1):
     _STATIC_NAME_INDEX.setdefault(_pair[0], _index)
 
 _BYTES_DEFAULT: Final = 4096
-"""Table size of both sides before any SETTINGS."""
+"""The default size of the HPACK dynamic table, which applies until SETTINGS changes it."""
 _INTEGER_BYTES_MAX: Final = 5
-"""Continuation bytes of one integer: 35 bits, more than any valid length or size."""
+"""Maximum continuation bytes in an HPACK integer. 35 bits is more than any valid length or size needs."""
 LITERAL_OCTETS_MAX: Final = 32
-"""Longest name and longest encoded value of a literal that `Decoder.split_literal` accepts."""
+"""Maximum length of the name, and of the encoded value, of a literal in `Decoder.split_literal`."""
 _EVICTED_MAX: Final = 1 + (2 * LITERAL_OCTETS_MAX * 8 // 5) // FIELD_OVERHEAD_BYTES
-"""Most fields that a literal with name and value of up to `LITERAL_OCTETS_MAX` octets can evict."""
+"""Maximum table entries evicted by one literal whose name and value are within `LITERAL_OCTETS_MAX`."""
 
 _SIZE_UPDATES_MAX: Final = 8
-"""Table size updates at the start of one block; an encoder needs two (section 4.2)."""
+"""Maximum table size updates at the start of a block. An encoder needs at most two (section 4.2)."""
 _BOMB_FACTOR: Final = 4
-"""A literal after this many times `fields_max` fields ends the connection, not only its stream."""
+"""A literal after `_BOMB_FACTOR * fields_max` fields counts as an HPACK bomb and closes the connection."""
 
 
 def _fault(reason: str) -> ConnectionFault:
@@ -108,9 +108,9 @@ def _fault(reason: str) -> ConnectionFault:
 
 
 def _decode_integer(block: bytes, position: int, prefix: int) -> tuple[int, int]:
-    """Decode the rest of an integer whose prefix is full (section 5.1).
+    """Decode the continuation bytes of an integer whose prefix bits are all ones (section 5.1).
 
-    Return the integer and the position behind it.
+    Return the integer and the position after it.
     """
     value = prefix
     shift = 0
@@ -126,7 +126,7 @@ def _decode_integer(block: bytes, position: int, prefix: int) -> tuple[int, int]
 
 
 def _decode_string(block: bytes, position: int) -> tuple[str, int]:
-    """Decode a string literal (section 5.2); return it and the position behind it."""
+    """Decode a string literal (section 5.2). Return the string and the position after it."""
     octet = block[position]
     position += 1
     length = octet & 0x7F
@@ -141,12 +141,12 @@ def _decode_string(block: bytes, position: int) -> tuple[str, int]:
 
 @lru_cache(4096)
 def _short_field(name: str, text: bytes) -> Field:
-    """Decode a literal of up to `LITERAL_OCTETS_MAX` octets. Cached because timeouts repeat."""
+    """Decode a short literal into a field. Cached, because `grpc-timeout` values repeat often."""
     return make_field(name, _decode_string(text, 0)[0])
 
 
 class Decoder:
-    """Decoding context of a connection. `on_table_change` is called at each change of the dynamic table."""
+    """The HPACK decoder of one connection. Calls `on_table_change` whenever the dynamic table changes."""
 
     def __init__(
         self,
@@ -165,14 +165,16 @@ class Decoder:
         self._fields_max = fields_max
         self._bytes_announced = table_bytes
         self.has_changed_table = False
-        """Whether the last block changed the table."""
+        """Whether the last decoded block changed the dynamic table."""
         self.literal_position: int | None = None
-        """Position of the last block's literal, if it had exactly one, which entered the table, and all other
-        fields were indexes."""
+        """The position of the literal in the last decoded block.
+
+        None unless the block had exactly one literal and that literal was added to the dynamic table.
+        """
 
     @property
     def table_bytes(self) -> int:
-        """Size of the dynamic table as section 4.1 counts it."""
+        """The size of the dynamic table, as defined in RFC 7541 section 4.1."""
         return self._bytes
 
     def settings_acknowledged(self) -> None:
@@ -190,13 +192,13 @@ class Decoder:
             raise _fault("block ends early or names an entry that is not there") from None
 
     def _decode(self, block: bytes) -> list[Field] | None:
-        # Not list[Field]: compiled code would unpack every tuple and append a new one, and a header bomb
-        # would cost 72 bytes for each of its octets.
+        # Typed as list[Any], not list[Field]: compiled code would copy every tuple, so an HPACK bomb would
+        # allocate 72 bytes per input byte.
         table: list[Any] = self._table
         fields: list[Any] = []
         append = fields.append
-        # Decoding a literal costs ten times as much as an index, so a list that will be refused anyway is
-        # decoded only up to this number.
+        # A literal costs ten times more to decode than an index, so cap the work spent on a header list that
+        # will be rejected anyway.
         literals_max = _BOMB_FACTOR * self._fields_max
         size = len(block)
         position = literals = 0
@@ -223,11 +225,11 @@ class Decoder:
         return fields if self._is_acceptable(fields, size) else None
 
     def split_literal(self, block: bytes) -> tuple[list[Any], int, str, bytes] | None:
-        """Split a block into the fields of its indexes and its only literal. The table is not changed.
+        """Split a header block into its indexed fields and at most one literal, without changing the table.
 
-        Returns the fields, and the position (-1: no literal), name and encoded value of the literal. Returns
-        None if the block has another form: a literal must be short, enter the table, and have an index of one
-        octet as its name. Other indexes may have two octets.
+        Return the indexed fields, followed by the literal's position (-1 if there is none), name and encoded
+        value. Return None for an unsupported block. The literal must be short, use incremental indexing, and
+        refer to its name by a one-octet index. Other indexes may take two octets.
         """
         if self._must_shrink:
             return None
@@ -245,7 +247,7 @@ class Decoder:
                     index += following if following < 0x80 else len(table)
                     position += 1
                 if literal_position >= 0 and index >= _FIRST_DYNAMIC:
-                    # The encoder's table has the literal now, which may have evicted the oldest fields.
+                    # The peer's table now includes the literal, which may have evicted old entries.
                     if index == _FIRST_DYNAMIC or index > len(table) - _EVICTED_MAX:
                         return None
                     index -= 1
@@ -264,9 +266,9 @@ class Decoder:
         return fields, literal_position, name, text
 
     def insert_literal(self, name: str, text: bytes) -> Field | None:
-        """Insert a literal from `split_literal` into the table and return its field.
+        """Insert a literal from `split_literal` into the dynamic table and return its field.
 
-        If it is not a valid regular field, return None and change nothing.
+        If the literal is not a valid regular field, return None and leave the table unchanged.
         """
         field = _short_field(name, text)
         if field[2] != REGULAR:
@@ -275,15 +277,15 @@ class Decoder:
         return field
 
     def _is_acceptable(self, fields: list[Field], block_bytes: int) -> bool:
-        """Return whether the list is within its limits.
+        """Return whether a decoded header list is within the limits on field count and size.
 
-        This can wait until the block is decoded: the list only holds references to fields of the table, and
-        text no longer than the block.
+        Checking after decoding is safe: the list holds only references to table entries, and literal text
+        that is bounded by the block size.
         """
         count = len(fields)
         if count > self._fields_max:
             return False
-        # A field fits into the table, or it is a literal in the block with at least five bits for each octet.
+        # Upper bound per field: it either fits in the table, or is a literal with at least 5 bits per byte.
         largest = max(self._bytes_announced, _BYTES_DEFAULT, 2 * block_bytes + FIELD_OVERHEAD_BYTES)
         if count * largest <= self._list_bytes_max:
             return True
@@ -345,7 +347,7 @@ class Decoder:
         table = self._table
         self._bytes += field[3]
         table.insert(_FIRST_DYNAMIC, field)
-        # An entry larger than the table empties it (section 4.4): here it is then removed as the last one.
+        # An entry larger than the table empties it (section 4.4); this loop then evicts the new entry too.
         while self._bytes > self._bytes_max:
             self._bytes -= table.pop()[3]
 
@@ -383,12 +385,11 @@ def _encode_string(text: str) -> bytes:
 
 
 _NEVER_INDEXED: Final = frozenset({"authorization", "cookie", "proxy-authorization", "set-cookie"})
-"""Secrets. They stay out of the table, so that they cannot be guessed from the size of later blocks (section
-7.1)."""
+"""Sensitive headers. Indexing them would let an attacker guess them from block sizes (section 7.1)."""
 
 
 class Encoder:
-    """Encoding context of a connection."""
+    """The HPACK encoder of one connection."""
 
     def __init__(self, *, table_bytes_max: int = _BYTES_DEFAULT) -> None:
         self._bytes = 0
@@ -414,7 +415,7 @@ class Encoder:
     def limit_table(self, size: int) -> None:
         """Apply the peer's SETTINGS_HEADER_TABLE_SIZE (section 4.2).
 
-        The next block starts with the update.
+        The next header block will start with a table size update.
         """
         size = min(size, self._limit)
         if size == self._bytes_max:
@@ -470,7 +471,7 @@ class Encoder:
             oldest = self._inserted - len(self._entries)
             pair, entry_bytes = self._entries.popleft()
             self._bytes -= entry_bytes
-            # A pair is in the table at most once; its name may have been inserted again.
+            # A (name, value) pair is in the table only once, but a newer entry may have the same name.
             del self._serial_by_pair[pair]
             if self._serial_by_name.get(pair[0]) == oldest:
                 del self._serial_by_name[pair[0]]
@@ -496,5 +497,5 @@ def encode_static(fields: Iterable[tuple[str, str]]) -> bytes:
 
 
 def prepare_headers(fields: Iterable[tuple[str, str]]) -> PreparedHeaders:
-    """Encode headers once that are sent on many streams."""
+    """Pre-encode headers that will be sent on many streams."""
     return PreparedHeaders(encode_static(fields))

@@ -112,12 +112,11 @@ _CODES: Final = _build_codes()
 
 
 def _build_steps() -> tuple[list[tuple[int, str]], frozenset[int]]:
-    """Build the decoder's table, and the set of nodes in which a text may end.
+    """Build the decoder's state table and the set of states in which a string may end.
 
-    The table is steps[node * 16 + four bits] = (next node * 16, symbol or "").
-
-    A node is a proper prefix of codes. EOS leads to the last node, which has no exit. A text may end in a
-    prefix of EOS of at most seven bits (section 5.2).
+    The table is steps[state * 16 + nibble] = (next state * 16, symbol or ""). Each state is a proper prefix
+    of a code. EOS leads to the last state, which is a dead end. A string may end with at most seven bits of
+    the EOS code as padding (section 5.2).
     """
     symbols = {code: symbol for symbol, code in enumerate(_CODES)}
     prefixes = sorted(
@@ -183,7 +182,7 @@ def decode(data: bytes) -> str:
 
 
 def encode(text: str) -> bytes:
-    """Encode a text, padded with ones to whole bytes."""
+    """Huffman-encode a string, padding the last byte with one bits."""
     if len(text) <= _CACHED_BYTES_MAX:
         return _encode_cached(text)
     return _encode(text)

@@ -1,9 +1,9 @@
-"""PING frames, by the rules of gRPC: limits for the peer's pings, and keepalive pings to detect dead peers.
+"""gRPC's PING rules: rate limits on the peer's pings, and keepalive pings to detect dead peers.
 
-A client that pings too often gets strikes, and then GOAWAY with "too_many_pings". Clients also ping to
-measure the bandwidth, once per round trip while data flows; on a fast network that is thousands a second. So
-a PING is always allowed, and clears the strikes, if HEADERS or DATA were sent since the last one. There are
-never more such PINGs than responses.
+A client that pings too often collects strikes and then receives GOAWAY with "too_many_pings". Clients also
+ping once per round trip to estimate bandwidth while data flows, which is thousands of times per second on a
+fast network. A PING is therefore always allowed, and clears the strikes, if we sent HEADERS or DATA since the
+previous PING. Such PINGs can never outnumber our responses.
 """
 
 from etcdpy.http2.limits import Limits, TokenBucket
@@ -50,7 +50,7 @@ class Keepalive:
         self._pinged_at: float | None = None
 
     def should_ping(self, now: float, received_at: float) -> bool:
-        """Return whether to send a PING now. The caller must send it then."""
+        """Return whether to send a keepalive PING now. If True, the caller must send it."""
         if self._pinged_at is not None and received_at >= self._pinged_at:
             self._pinged_at = None
         if self._pinged_at is not None or not self._interval_seconds:
@@ -61,7 +61,7 @@ class Keepalive:
         return True
 
     def has_timed_out(self, now: float, received_at: float) -> bool:
-        """Return whether nothing was received for too long after the PING."""
+        """Return whether the peer has stayed silent past the timeout after a keepalive PING."""
         if self._pinged_at is None or received_at >= self._pinged_at:
             return False
         return now >= self._pinged_at + self._timeout_seconds

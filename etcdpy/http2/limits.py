@@ -1,7 +1,7 @@
-"""All limits of the engine, each with its reason. They bound what an untrusted peer can cost the server.
+"""The HTTP/2 engine's limits, which bound the resources that an untrusted peer can consume.
 
-Every limit has a test that attacks it. Rates are token buckets (`TokenBucket`): a burst that honest clients
-may need, and a refill per second that is too slow for an attack.
+Every limit has a test that attacks it. Rate limits are token buckets (`TokenBucket`), with a burst large
+enough for legitimate clients and a refill rate too slow for an attack.
 """
 
 from dataclasses import dataclass
@@ -13,90 +13,94 @@ class Limits:
 
     # Requests.
     streams_max: int = 10_000
-    """Requests open at once (SETTINGS_MAX_CONCURRENT_STREAMS); more are refused. An open stream costs about
-    1 KiB."""
+    """Maximum open streams (SETTINGS_MAX_CONCURRENT_STREAMS); more are refused. Each costs about 1 KiB."""
     header_list_bytes_max: int = 64 * 1024
-    """Decoded size of one header list, counted as for SETTINGS_MAX_HEADER_LIST_SIZE. Tokens may have a few
-    KiB."""
+    """Maximum decoded size of a header list (SETTINGS_MAX_HEADER_LIST_SIZE). Tokens take a few KiB."""
     header_fields_max: int = 256
-    """Fields in one header list. One compressed byte can stand for a field, so bytes alone do not bound the
-    work."""
+    """Maximum fields per header list. One byte can encode a field, so a byte limit alone is not enough."""
     header_block_bytes_max: int = 64 * 1024
-    """Compressed bytes of one header block in HEADERS and CONTINUATION, which are kept until END_HEADERS."""
+    """Maximum compressed size of a header block, which is buffered until END_HEADERS arrives."""
     continuation_frames_max: int = 16
-    """CONTINUATION frames of one block. Five full ones carry 64 KiB, so many small ones are a flood."""
+    """Maximum CONTINUATION frames per header block. Five full frames carry 64 KiB; many more are a flood."""
     header_table_bytes: int = 4096
     """Size of the decoder's dynamic table (SETTINGS_HEADER_TABLE_SIZE); the default of RFC 7541."""
     encoder_table_bytes_max: int = 4096
-    """Size of the encoder's dynamic table, even if the peer allows more."""
+    """Maximum size of the encoder's dynamic table, even if the peer allows more."""
 
     # Receiving.
     frame_bytes_max: int = 16_384
-    """Largest accepted frame (SETTINGS_MAX_FRAME_SIZE), and so the most that is kept of an unfinished one."""
+    """Largest accepted frame (SETTINGS_MAX_FRAME_SIZE). This also bounds the buffer for a partial frame."""
     connection_window_bytes: int = 16 * 1024 * 1024
     """Receive window of the connection. It allows 1.3 Gbit/s at a round trip of 100 ms."""
     stream_window_bytes: int = 4 * 1024 * 1024
-    """The most that can still arrive on a stream after `Engine.pause_reading`; more is a stream error."""
+    """Maximum bytes that may arrive on a stream after `Engine.pause_reading`; more is a stream error."""
     first_window_bytes: int = 4 * 1024 * 1024
-    """Receive window that streams begin with (SETTINGS_INITIAL_WINDOW_SIZE), if it is lower. `Engine.expect`
-    enlarges it for one message."""
+    """Initial receive window of a stream (SETTINGS_INITIAL_WINDOW_SIZE), capped at `stream_window_bytes`.
+
+    `Engine.expect` enlarges the window for one message.
+    """
 
     # Sending.
     write_bytes: int = 256 * 1024
     """Most queued DATA in one `data_to_send`: large enough for few writes, small enough for fairness."""
     writable_bytes: int = 64 * 1024
-    """A stream with more queued is choked; `on_writable` is called when its queue has shrunk to this size."""
+    """Backpressure threshold of a stream's send queue. `on_writable` is called on draining to this size."""
     control_bytes_max: int = 1024 * 1024
-    """Acknowledgements and resets that may wait while the transport is paused. Above it the connection is
-    closed: the peer causes responses but does not read."""
+    """Maximum bytes of control frames, such as acknowledgements, buffered while the transport is paused.
+
+    Above this limit the connection is closed, because the peer triggers replies without reading them.
+    """
     stall_bytes_min: int = 1024 * 1024
-    """With less queued a peer may stop reading: an idle watcher may keep its window closed for days."""
+    """Stall detection starts at this many queued bytes. An idle watcher may keep its window shut for days."""
     stall_seconds: float = 60.0
     """How long a peer may have `stall_bytes_min` queued and read less than `stall_progress_bytes`."""
     stall_progress_bytes: int = 64 * 1024
-    """The least that counts as reading, so that one byte a minute does not."""
+    """Minimum bytes read that count as progress, so that a trickle cannot keep a stalled connection open."""
 
     # Timeouts.
     preface_seconds: float = 10.0
-    """From the start of the connection to the complete preface with its SETTINGS."""
+    """Timeout for receiving the client's connection preface, including its SETTINGS."""
     header_block_seconds: float = 10.0
     """From HEADERS to END_HEADERS. An unfinished block stops all other streams of the connection."""
     settings_ack_seconds: float = 60.0
-    """Until the acknowledgement of our SETTINGS (section 6.5.3)."""
+    """Timeout for the peer to acknowledge our SETTINGS (RFC 9113 section 6.5.3)."""
     shutdown_seconds: float = 5.0
-    """Between the two GOAWAY of a graceful shutdown, if the PING between them is not answered."""
+    """Maximum wait for the PING acknowledgement between the two GOAWAY frames of a graceful shutdown."""
 
-    # Floods: burst and refill per second.
+    # Flood protection: each token bucket has a burst size and a refill rate per second.
     peer_resets_burst: int = 1000
     peer_resets_per_second: float = 100.0
-    """RST_STREAM soon after the request, before the response has started (rapid reset, CVE-2023-44487). A
-    thousand callers may cancel at the same moment."""
+    """Rate limit on RST_STREAM shortly after a request, before its response (rapid reset, CVE-2023-44487).
+
+    The burst is large because a thousand callers may legitimately cancel at the same moment.
+    """
     our_resets_burst: int = 200
     our_resets_per_second: float = 20.0
-    """Stream errors caused by the peer, such as a stream beyond `streams_max` (MadeYouReset, CVE-2025-8671).
-    Honest clients cause none."""
+    """Rate limit on stream errors caused by the peer, such as exceeding `streams_max`.
+
+    This defends against MadeYouReset (CVE-2025-8671). Legitimate clients cause no stream errors.
+    """
     settings_burst: int = 50
     settings_per_second: float = 1.0
-    """SETTINGS frames. Each costs an acknowledgement and a loop over all streams."""
+    """Rate limit on SETTINGS frames. Each costs an acknowledgement and a loop over all streams."""
     ping_burst: int = 100
     ping_per_second: float = 1.0
-    """PING frames without a response of ours in between. Applies even if `ping_interval_seconds` is 0."""
+    """Rate limit on PINGs with no response sent in between. Applies even if `ping_interval_seconds` is 0."""
     empty_frames_burst: int = 500
     empty_frames_per_second: float = 50.0
-    """Frames without effect: empty DATA without END_STREAM, PRIORITY, unknown types, frames for closed
-    streams."""
+    """Rate limit on no-op frames, such as PRIORITY, unknown types and empty DATA without END_STREAM."""
 
     # gRPC keepalive. Zero disables a rule.
     ping_interval_seconds: float = 5.0
-    """Shortest time between two PINGs of a client with running requests (`--grpc-keepalive-min-time`)."""
+    """Minimum interval between client PINGs while requests are running (`--grpc-keepalive-min-time`)."""
     ping_interval_idle_seconds: float = 7200.0
-    """The same without running requests."""
+    """Minimum interval between client PINGs while no request is running."""
     ping_strikes_max: int = 2
-    """PINGs that may come too early before GOAWAY with "too_many_pings"."""
+    """Number of too-early PINGs tolerated before we send GOAWAY with "too_many_pings"."""
     keepalive_seconds: float = 7200.0
-    """Time without received data after which the client is pinged (`--grpc-keepalive-interval`)."""
+    """Idle time after which we send a keepalive PING to the client (`--grpc-keepalive-interval`)."""
     keepalive_timeout_seconds: float = 20.0
-    """Time without received data after that PING (`--grpc-keepalive-timeout`)."""
+    """How long to wait for any data after a keepalive PING before closing (`--grpc-keepalive-timeout`)."""
 
     def __post_init__(self) -> None:
         assert 16_384 <= self.frame_bytes_max <= 0xFFFFFF, self.frame_bytes_max

@@ -1,15 +1,15 @@
-"""Counts the memory of the data that is queued on any number of connections."""
+"""Tracks the memory used by queued response data across all connections."""
 
 from typing import Final
 
-# Smaller parts are counted each time, because tracking them would cost more than it saves.
+# Buffers smaller than this are not deduplicated, because tracking them would cost more than it saves.
 SHARED_BYTES_MIN: Final = 16 * 1024
 
 
 class QueueMemory:
-    """The size of all queued parts. A large part counts once, however many streams have it in their queues.
+    """The total size of all queued buffers. A large buffer shared by several streams is counted once.
 
-    Parts are told apart by identity, so the caller must keep each one alive until it has removed it.
+    Buffers are identified by `id()`, so the caller must keep each one alive until it calls `remove`.
     """
 
     __slots__ = ("_holders", "used")
@@ -19,7 +19,7 @@ class QueueMemory:
         self._holders: dict[int, int] = {}
 
     def add(self, part: object, size: int) -> None:
-        """Count a part that enters a queue."""
+        """Account for a buffer that was added to a send queue."""
         if size >= SHARED_BYTES_MIN:
             holders = self._holders.get(id(part), 0)
             self._holders[id(part)] = holders + 1
@@ -28,7 +28,7 @@ class QueueMemory:
         self.used += size
 
     def remove(self, part: object, size: int) -> None:
-        """Undo one `add`."""
+        """Account for a buffer that was removed from a send queue."""
         if size >= SHARED_BYTES_MIN:
             holders = self._holders.pop(id(part)) - 1
             if holders:
@@ -37,5 +37,5 @@ class QueueMemory:
         self.used -= size
 
     def holds(self, part: object) -> bool:
-        """Return whether queueing a part once more would take no memory."""
+        """Return whether `part` is already counted, so that queueing it again takes no extra memory."""
         return id(part) in self._holders

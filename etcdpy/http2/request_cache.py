@@ -1,17 +1,17 @@
-"""A cache of decoded header blocks, so that repeated requests of a client need no HPACK decoding.
+"""A cache of decoded header blocks, so that a client's repeated requests need no HPACK decoding.
 
 There are two cases:
 
-- A block that does not touch the dynamic table means the same headers until the table changes. Such blocks
-  are looked up whole, in `RequestCache.exact`.
-- gRPC clients write the remaining time into every request, as one literal that enters the table and so shifts
-  all indexes of the next block. The fields that the other indexes refer to stay the same. They are the
-  *template*: it is looked up, and only the literal is decoded, validated and inserted into the table.
+- A block that does not modify the dynamic table decodes to the same headers until the table changes. Such
+  blocks are looked up by their bytes in `RequestCache.exact`.
+- gRPC clients send the remaining timeout in every request, as a literal that is added to the table and so
+  shifts all indexes in the next block. The other fields stay the same and form the *template*. The template
+  is looked up, and only the literal is decoded, validated and inserted into the table.
 
-All other blocks, and the first of each kind, are decoded by `Decoder.decode`.
+All other blocks, and the first block of each kind, are decoded by `Decoder.decode`.
 
-Every cached request has been validated by `build_request`. A template stays valid with any literal value,
-because the literal must be a regular field and no other field may have its name.
+Every cached request has been validated by `build_request`. A template stays valid for any literal value,
+because the literal must be a regular field and no other field may have the same name.
 """
 
 from typing import Any, Final
@@ -24,7 +24,7 @@ BLOCK_BYTES_MAX: Final = 1024
 TEMPLATES_MAX: Final = 64
 TEMPLATE_FIELDS_MAX: Final = 24
 LITERAL_SIZE_MAX: Final = LITERAL_OCTETS_MAX * 8 // 5 + FIELD_OVERHEAD_BYTES
-"""Size of the largest literal in a header list: the shortest symbols of the Huffman code have five bits."""
+"""Maximum decoded size of a literal, excluding its name. The shortest Huffman code has five bits."""
 
 
 class Template:
@@ -48,24 +48,24 @@ class Template:
 
 
 class RequestCache:
-    """Known requests of one connection. It must see the header blocks in the order of their arrival."""
+    """The cached request headers of one connection. It must see header blocks in arrival order."""
 
     def __init__(self, decoder: Decoder, list_bytes_max: int, fields_max: int) -> None:
         self._decoder = decoder
         self._list_bytes_max = list_bytes_max
         self._fields_max = min(fields_max - 1, TEMPLATE_FIELDS_MAX)
         self.exact: dict[bytes, RequestHeaders] = {}
-        """Requests by their header block. The engine looks here before it calls `find_similar`."""
+        """Requests by header block. The engine checks this dictionary before it calls `find_similar`."""
         self._templates: dict[tuple[Field, ...], Template] = {}
         self._latest: Template | None = None
-        """The template of the last similar request. Comparing with it is faster than a look-up."""
-        # Equal bytes have another meaning after each change of the table.
+        """The most recently used template. Comparing against it is faster than a dictionary lookup."""
+        # After the dynamic table changes, the same bytes may decode to different headers.
         decoder.on_table_change = self.exact.clear
 
     def find_similar(self, block: bytes) -> RequestHeaders | None:
-        """Return the request if it differs from a known one by one literal, otherwise None.
+        """Return the headers of a block that differs from a cached request by one literal, or None.
 
-        With None, nothing was changed and the block has to be decoded.
+        After None, no state has changed and the caller must decode the block.
         """
         if len(block) > BLOCK_BYTES_MAX:
             return None
@@ -82,7 +82,7 @@ class RequestCache:
         return None if field is None else template.headers.with_field(template.position, field)
 
     def _find_indexed(self, fields: list[Any]) -> RequestHeaders | None:
-        """Find the request if the literal's value is in the table already, so that it is an index too."""
+        """Match a block without literals, in which the varying field is also sent as an index."""
         if self._latest is None or self._latest.index >= len(fields):
             return None
         index = self._latest.index
@@ -98,13 +98,13 @@ class RequestCache:
             template = self._templates.get(tuple(fields))
         if template is None or template.name != name or template.index != index:
             return None
-        # The table's own objects, because the same object is found equal without a look at its text.
+        # Keep the table's own objects, so that the next comparison succeeds by identity.
         template.fields = fields
         self._latest = template
         return template
 
     def add(self, block: bytes, fields: list[Field], headers: RequestHeaders) -> None:
-        """Remember the block that `Decoder.decode` has just decoded."""
+        """Cache the block that `Decoder.decode` has just decoded."""
         if not self._decoder.has_changed_table:
             if len(block) <= BLOCK_BYTES_MAX:
                 if len(self.exact) >= BLOCKS_MAX:

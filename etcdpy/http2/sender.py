@@ -1,9 +1,9 @@
 """The sending half of the HTTP/2 engine: queues responses and writes them within the flow-control windows.
 
-Small responses go directly into the output of the next `data_to_send`. Data that does not fit (window, frame
-size, bytes per write, paused transport) stays in its stream's queue without being copied. `data_to_send`
-takes at most `Limits.write_bytes` from the queues, one frame of each ready stream in turn. So a response of
-100 MB is in memory once, and another stream waits for one write at most.
+Small responses go directly into the output of the next `data_to_send`. Data that cannot be sent yet (because
+of a window, the frame size, the write budget or a paused transport) stays in its stream's queue without being
+copied. `data_to_send` takes at most `Limits.write_bytes` from the queues, round-robin with one frame per
+stream. A 100 MB response is therefore in memory only once, and delays other streams by at most one write.
 """
 
 from collections import deque
@@ -21,8 +21,10 @@ from etcdpy.http2.queue_memory import QueueMemory
 from etcdpy.http2.stream_states import ResetHistory, State
 
 CHUNK_BYTES: Final = 64 * 1024
-"""Size of the chunks in which `ChunkedParts` are joined: several frames, so that few frames span two chunks,
-and small enough to stay in the processor's cache."""
+"""Target size of the chunks into which `ChunkedParts` joins its parts.
+
+A chunk covers several frames, so that few frames span two chunks, and still fits in the CPU cache.
+"""
 
 BYTES_UNLIMITED: Final = 1 << 61
 _FEW_PARTS: Final = 4
@@ -32,21 +34,21 @@ _PAUSED: Final = -1
 
 
 class ChunkedParts:
-    """A body of very many small parts, joined chunk by chunk while it is sent.
+    """A response body made of many small parts, which are joined chunk by chunk during sending.
 
-    A list of ten thousand keys is in memory key by key. Joining all of it at once would need the same amount
-    of memory again; a chunk is freed as soon as it has been written.
+    A range response with 10,000 keys is stored as one part per key. Joining all parts at once would double
+    its memory use, whereas each chunk is freed as soon as it has been written.
     """
 
     __slots__ = ("_parts_per_chunk", "_position", "parts", "size")
 
     def __init__(self, parts: Sequence[bytes], size: int) -> None:
-        """`size` is the total length of the parts."""
+        """Wrap `parts`, whose total length is `size`."""
         assert parts, "no parts"
         self.parts = parts
         self.size = size
         self._position = 0
-        # An average: with parts of different sizes some chunks are larger.
+        # Based on the average part size, so some chunks may exceed `CHUNK_BYTES`.
         self._parts_per_chunk = max(1, len(parts) * CHUNK_BYTES // max(1, size))
 
     @property
@@ -61,7 +63,7 @@ class ChunkedParts:
         return b"".join(self.parts[start : self._position])
 
 
-# A request that is reset later has timed out. `Limits.streams_max` bounds the rate of such resets.
+# A reset later than this counts as a timeout, not a rapid reset. `Limits.streams_max` bounds their rate.
 RAPID_RESET_S: Final = 0.25
 
 
@@ -94,10 +96,9 @@ class Stream:
         self.content_bytes_left = content_bytes_left
         """Bytes still expected according to `content-length`; None without that header."""
         self.received_bytes = 0
-        """Bytes of DATA, padding included, not yet returned to the peer by WINDOW_UPDATE. Negative after
-        `Engine.expect`."""
+        """DATA bytes, including padding, since the last WINDOW_UPDATE. Negative after `Engine.expect`."""
         self.is_paused = False
-        """No WINDOW_UPDATE is sent until `Engine.resume_reading`."""
+        """Whether WINDOW_UPDATE frames are withheld until `Engine.resume_reading`."""
         self.has_sent_headers = False
         self.queue: deque[bytes | ChunkedParts] | None = None
         self.offset = 0
@@ -105,30 +106,30 @@ class Stream:
         self.queued_bytes = 0
         """Bytes in `queue` that have not been written."""
         self.unread_since = inf
-        """When `Engine.tick` first found the window closed while memory was short."""
+        """When `Engine.tick` first found the send window closed under memory pressure."""
         self.read_bytes = 0
-        """Bytes taken from `queue` since then."""
+        """Bytes sent from `queue` since `unread_since`."""
         self.is_response_complete = False
-        """After the queue only `trailers` may follow."""
+        """Whether the response has been queued completely, so that only `queue` and `trailers` remain."""
         self.trailers: PreparedHeaders | HeaderList | None = None
         """Sent after the queue, and encoded only then: HPACK blocks must be sent in the order of encoding."""
         self.is_ready = False
-        """The stream is in `Sender._ready`."""
+        """Whether the stream is in `Sender._ready`."""
         self.is_choked = False
         """More than `Limits.writable_bytes` are queued; `on_writable` will be called."""
 
     def is_reset_wasteful(self, now: float) -> bool:
-        """Whether a reset by the peer counts towards `Limits.peer_resets_burst`.
+        """Return whether a reset by the peer counts towards the rapid-reset limit.
 
-        It does not after the peer has read the response so far: etcd's clients end a stream this way after
-        each renewal. Nor does it after a long wait: without a quorum or under overload, all calls of a client
-        may time out.
+        A reset does not count if the response has started and nothing is queued, because etcd's clients reset
+        the stream after each lease renewal. A late reset does not count either, because all of a client's
+        requests may time out during overload or loss of quorum.
         """
         return (self.queued_bytes > 0 or not self.has_sent_headers) and now - self.opened_at < RAPID_RESET_S
 
 
 class Sender:
-    """Queues of all streams, the peer's windows, and the output of the next write."""
+    """Manages the send queues of all streams, the send windows, and the output buffer for the next write."""
 
     def __init__(self, limits: Limits, on_writable: Callable[[int], object], memory: QueueMemory) -> None:
         self._limits = limits
@@ -144,18 +145,18 @@ class Sender:
         self._write_budget = limits.write_bytes
         """Bytes of DATA that still fit into the next write."""
         self._ready: deque[int] = deque()
-        """Streams with queued bytes and an open window, in the order of their turns."""
+        """Streams with queued data and an open window, in round-robin order."""
         self.queued_bytes = 0
-        """DATA of all streams that waits for the peer's windows or for the next write."""
+        """Total DATA bytes, across all streams, that are waiting for flow control or for the next write."""
         self._dequeued_bytes = 0
-        """DATA taken from the queues since the connection began."""
+        """Total DATA bytes taken from the queues since the connection was opened."""
         self._send_window = frames.WINDOW_DEFAULT
         self._peer_window_initial = frames.WINDOW_DEFAULT
         self._peer_frame_bytes_max = frames.FRAME_BYTES_DEFAULT
         self._fast_bytes_max = -1 if self._encoder.has_pending_update else self._peer_frame_bytes_max
         """Largest DATA frame of the fast path; -1 while a table size update must precede the next headers."""
         self._has_sent_since_ping = False
-        """HEADERS or DATA were sent since the peer's last PING."""
+        """Whether HEADERS or DATA were sent since the peer's last PING."""
         self._is_paused = False
 
     # The state of the connection.
@@ -179,23 +180,23 @@ class Sender:
 
     @property
     def is_starved(self) -> bool:
-        """Whether the connection could carry DATA, but all that is queued waits for windows of streams."""
+        """Whether the connection could send DATA, but all queued data is blocked by stream windows."""
         return not self._is_paused and self._send_window > 0 and not self._ready
 
     def _has_reader(self) -> bool:
-        """Return whether the peer waits for data that does not exist yet, as a quiet watch does."""
+        """Return whether some stream is open for sending but has nothing queued, like an idle watch."""
         return (
             not self._is_paused
             and self._send_window > 0
             and any(one.send_window > 0 and not one.queued_bytes for one in self._streams.values())
         )
 
-    # Responses. Each method returns False if the stream is gone; `on_reset` has been called for it.
+    # Sending responses. Each method returns False if the stream is already closed (after `on_reset`).
 
     def send_response(
         self, stream_id: int, headers: PreparedHeaders, data: bytes, trailers: PreparedHeaders
     ) -> bool:
-        """Send a whole response: headers, body, trailers. The fast path of unary calls."""
+        """Send a complete response: headers, body and trailers. This is the fast path for unary RPCs."""
         stream = self._streams.get(stream_id)
         if stream is None:
             return False
@@ -213,19 +214,19 @@ class Sender:
         self._write_budget -= length
         self._send_window -= length
         name = stream_id.to_bytes(4, "big")
-        data_prefix = (length << 16).to_bytes(5, "big")  # the type DATA and the flags are 0
+        data_prefix = (length << 16).to_bytes(5, "big")  # the frame type (DATA) and the flags are both 0
         self._output.append(b"%b%b%b%b%b" % (headers.prefix, name, headers.block, data_prefix, name))
         self._output.append(b"%b%b%b%b" % (data, trailers.end_prefix, name, trailers.block))
         self._has_sent_since_ping = True
         del self._streams[stream_id]
-        if not stream.state:  # OPEN
+        if not stream.state:  # the state is OPEN
             self._abort_request(stream_id)
         return True
 
     def send_headers(
         self, stream_id: int, headers: PreparedHeaders | HeaderList, end_stream: bool = False
     ) -> bool:
-        """Send the headers of a response. With `end_stream` they are its trailers, or both in one."""
+        """Send response headers. With `end_stream`, send trailers or a response without a body."""
         stream = self._streams.get(stream_id)
         if stream is None:
             return False
@@ -276,9 +277,9 @@ class Sender:
         return True
 
     def send_many_parts(self, stream_id: int, head: bytes, parts: Sequence[bytes], size: int) -> bool:
-        """Queue `head` and then very many parts, which are joined while they are sent.
+        """Queue `head` followed by many small parts, which are joined during sending.
 
-        `size` is the total length of the parts. The caller must not change them.
+        `size` is the total length of the parts. The caller must not modify them afterwards.
         """
         stream = self._streams.get(stream_id)
         if stream is None:
@@ -305,12 +306,12 @@ class Sender:
     # The transport.
 
     def pause_writing(self) -> None:
-        """Return no more data until `resume_writing`: the transport's buffer is full."""
+        """Stop producing output until `resume_writing`. Call this when the transport's buffer is full."""
         self._is_paused = True
         self._write_budget_full = self._write_budget = _PAUSED
 
     def resume_writing(self) -> None:
-        """Return data again; the caller should call `data_to_send`."""
+        """Resume producing output. The caller should then call `data_to_send`."""
         self._is_paused = False
         self._write_budget_full = self._write_budget = self._limits.write_bytes
 
@@ -318,7 +319,7 @@ class Sender:
         """Return the bytes to write now. Call again while `has_output` and the transport is not paused.
 
         Args:
-            queued_bytes_max: a lower limit than `Limits.write_bytes` for the data taken from the queues.
+            queued_bytes_max: caps the data taken from the queues, if less than `Limits.write_bytes`.
         """
         if self._is_paused:
             return b""
@@ -392,9 +393,9 @@ class Sender:
             self._ready.append(stream_id)
 
     def _write_queued_data(self, bytes_max: int) -> None:
-        """Write one frame of each ready stream in turn, until the write budget or a window is used up."""
+        """Write one frame per ready stream, round-robin, until the write budget or the window runs out."""
         ready = self._ready
-        # Responses of the fast path may have used the whole budget; queues always get a quarter of it.
+        # Fast-path responses may have used the whole budget, so guarantee the queues a quarter of it.
         self._write_budget = min(max(self._write_budget, self._limits.write_bytes // 4), bytes_max)
         while ready and self._write_budget > 0 and self._send_window > 0:
             stream_id = ready.popleft()
@@ -406,7 +407,7 @@ class Sender:
                 continue
             self._write_queued_frame(stream_id, stream)
             if not stream.queued_bytes:
-                self._clear_queue(stream)  # it may end with empty parts
+                self._clear_queue(stream)  # the queue may still hold empty parts
             if stream.queued_bytes:
                 self._mark_ready(stream_id, stream)
             elif stream.trailers is not None:
@@ -479,12 +480,12 @@ class Sender:
             self._abort_request(stream_id)
 
     def _abort_request(self, stream_id: int) -> None:
-        """Reset a stream whose response is complete before its request is (section 8.1)."""
+        """Reset a stream whose response finished before its request did (RFC 9113 section 8.1)."""
         self._write_control(frames.encode_rst_stream(stream_id, ErrorCode.NO_ERROR))
         self._resets.add(stream_id, State.RESET_BY_US)
 
     def _drop_queue(self, stream: Stream) -> None:
-        """Drop the queued data of a stream that is gone."""
+        """Discard the queued data of a closed stream."""
         self.queued_bytes -= stream.queued_bytes
         stream.queued_bytes = 0
         self._clear_queue(stream)

@@ -1,4 +1,4 @@
-"""Finds a peer that does not read, and the single streams that it does not read."""
+"""Detects a peer that has stopped reading, either on the whole connection or on individual streams."""
 
 from math import inf
 
@@ -18,13 +18,13 @@ class StallCheck:
         self._direct_bytes = 0
 
     def is_stalled(self, now: float, queued: int, dequeued: int, direct: int, unread_seconds: float) -> bool:
-        """Return whether much is queued, and next to nothing was read for too long.
+        """Return whether the peer has a large backlog and has read almost nothing for too long.
 
         Args:
-            queued: the bytes that are queued now.
-            dequeued: all bytes that were ever taken from the queues.
-            direct: all bytes that were sent without being queued. Any of them count as reading.
-            unread_seconds: if finite, a shorter limit that applies to any amount of queued data.
+            queued: the bytes currently queued.
+            dequeued: the total bytes taken from the queues so far.
+            direct: the total bytes sent without queueing. Any increase counts as progress.
+            unread_seconds: if finite, a shorter timeout that applies to a backlog of any size.
         """
         limits, direct_before, self._direct_bytes = self._limits, self._direct_bytes, direct
         if (
@@ -37,11 +37,11 @@ class StallCheck:
         return now >= self._read_at + min(limits.stall_seconds, unread_seconds)
 
     def progress(self, dequeued: int) -> int:
-        """Return the bytes that were read since the peer last counted as reading."""
+        """Return the bytes that the peer has read since the stall timer was last reset."""
         return dequeued - self._dequeued_mark
 
     def unread_streams(self, streams: dict[int, Stream], now: float, seconds: float) -> list[int]:
-        """Return the streams whose own windows have kept their data queued for `seconds`."""
+        """Return the streams whose data has been blocked by their own send window for `seconds`."""
         unread: list[int] = []
         for stream_id, stream in streams.items():
             is_blocked = stream.queued_bytes > 0 and stream.send_window <= 0

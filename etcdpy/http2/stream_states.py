@@ -13,9 +13,9 @@ from etcdpy.http2.frames import DATA, HEADERS, RST_STREAM, WINDOW_UPDATE
 
 
 class State(IntEnum):
-    """State of a stream. The last three are the RFC's state `closed`.
+    """The state of a stream.
 
-    It is divided because late frames are handled differently in each.
+    The RFC's `closed` state is split into the last three values, because each treats late frames differently.
     """
 
     OPEN = 0
@@ -57,12 +57,11 @@ def verdict_on(frame_type: int, state: State) -> Verdict:
 
 
 class ResetHistory:
-    """Recently reset streams and which side reset them.
+    """Records recently reset streams and which side reset them.
 
-    Frames that were in flight at the reset are not errors.
-
-    Keeps two generations of at most `GENERATION_SIZE` streams; a full younger generation replaces the older
-    one. Streams that have dropped out count as CLOSED.
+    The history lets the engine tolerate frames that were in flight during a reset. It keeps two generations
+    of at most `GENERATION_SIZE` streams each; when the younger one is full, it replaces the older one.
+    Streams that are no longer recorded count as CLOSED.
     """
 
     GENERATION_SIZE = 2048
