@@ -1,8 +1,8 @@
 """The `etcdpy` command: reads flags, environment and config file, runs the member, returns the exit code.
 
-The exit codes are etcd's: 0 for help and version, 2 for an invalid command line, 1 for settings with which no
-member can start. `etcdpy.embed` does everything else. It is imported only to run a member, so that help and
-version are fast. `etcdpy gateway` and `etcdpy grpc-proxy` are in `etcdpy.proxy`.
+The exit codes match etcd's: 0 for help and version, 2 for an invalid command line, 1 for invalid settings.
+`etcdpy.embed` runs the member; it is imported lazily to keep `--help` and `--version` fast. `etcdpy gateway`
+and `etcdpy grpc-proxy` are implemented in `etcdpy.proxy`.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def main(argv: Sequence[str] | None = None, *, root_password: str = "") -> int:
     """Run the command with `argv` (without the program name) and return its exit code.
 
     Args:
-        root_password: a new cluster starts with authentication enabled and this password for root.
+        root_password: if set, a new cluster starts with authentication enabled and this root password.
     """
     try:
         return run_command(list(sys.argv[1:] if argv is None else argv), root_password)
@@ -92,7 +92,7 @@ def run_command(arguments: list[str], root_password: str) -> int:
     log_start(log, arguments, messages)
     for message, fields in config_rules.find_warnings(config):
         log.warn(message, **fields)
-    gc.disable()  # collecting takes a tenth of the import time and frees nothing; `embed.run` enables it
+    gc.disable()  # GC during imports adds 10 % to their time and frees nothing; `embed.run` re-enables it
     from etcdpy import embed
 
     return embed.run(config, log, root_password)
@@ -124,7 +124,7 @@ def exit_with_message(text: str, code: int) -> int:
 def open_log(config: Config) -> Logger:
     from etcdpy.memory import save_address_space  # slow to import
 
-    save_address_space()  # before the first thread, which is that of the log
+    save_address_space()  # must run before the first thread (the log writer) starts
     try:
         return Logger.from_config(config)
     except BadLogSetting as error:
@@ -132,7 +132,7 @@ def open_log(config: Config) -> Logger:
 
 
 def log_start(log: Logger, arguments: Sequence[str], messages: Sequence[DeferredLog]) -> None:
-    """Log the messages from reading the settings, then the command line."""
+    """Log the messages collected while loading the settings, then the command line."""
     writers = {"info": log.info, "warn": log.warn}
     for message in messages:
         writers[message.level](message.message, **message.fields)
@@ -155,10 +155,10 @@ def reject_settings(
 
 
 def default_host() -> str | None:
-    """Return this machine's IPv4 address on its default route, None without one. Nothing is sent."""
+    """Return the local IPv4 address of the default route, or None if there is none. Sends no packets."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
-            # Connecting a datagram socket only reads the routing table; the address is one of TEST-NET-1.
+            # Connecting a UDP socket only consults the routing table. The address is in TEST-NET-1.
             probe.connect(("192.0.2.1", 9))
             host: str = probe.getsockname()[0]
         except OSError:

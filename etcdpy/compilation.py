@@ -1,8 +1,8 @@
-"""Chooses between the compiled modules and their Python sources, and reports which of them run.
+"""Selects between the compiled modules and their Python sources, and reports which are in use.
 
-An installation can have a compiled extension module beside a source file (`setup.py` builds them,
-`pyproject.toml` lists them), and Python prefers the extension. `ETCDPY_PURE=1` in the environment selects the
-sources: for tests that patch code, for debugging, and to find out whether the compiler causes a bug.
+An installation can have a compiled extension module next to a source file (`setup.py` builds them,
+`pyproject.toml` lists them), and Python prefers the extension. Set `ETCDPY_PURE=1` to use the sources
+instead: for tests that patch code, for debugging, or to check whether the compiler causes a bug.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ PURE = "ETCDPY_PURE"
 
 
 def wants_sources() -> bool:
-    """Return whether the environment selects the sources."""
+    """Return whether `ETCDPY_PURE` selects the Python sources."""
     return os.environ.get(PURE, "") not in ("", "0")
 
 
 def prefer_sources(package: str) -> None:
-    """Import all modules below the folder `package` from their sources from now on."""
+    """Make future imports under the directory `package` load Python sources instead of compiled modules."""
     find_sources = FileFinder.path_hook((SourceFileLoader, SOURCE_SUFFIXES))
 
     def hook(path: str) -> PathEntryFinderProtocol:
@@ -42,5 +42,5 @@ def is_compiled() -> bool:
     """Return whether this process runs the compiled modules."""
     spec = find_spec("etcdpy.http2.engine")
     assert spec is not None, "the HTTP/2 engine is missing"
-    # A test for SourceFileLoader would fail under pytest, which loads sources with a loader of its own.
+    # Checking for SourceFileLoader would fail under pytest, which uses its own loader for sources.
     return isinstance(spec.loader, ExtensionFileLoader)

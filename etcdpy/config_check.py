@@ -1,4 +1,4 @@
-"""`etcdpy --check-config`: finds what would stop a member, without writing a file or using the network."""
+"""`etcdpy --check-config`: finds startup problems without writing files or using the network."""
 
 from __future__ import annotations
 
@@ -37,20 +37,20 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.config.sources import DeferredLog
 
-# Parents first, because looking for a module imports them.
+# Parent packages come first, because `find_spec` imports the parents of a module.
 TRACING_PACKAGES = ("opentelemetry", "opentelemetry.sdk", "opentelemetry.exporter")
 
 
 @dataclass(slots=True)
 class Findings:
-    """The lines of the report. A member starts in spite of warnings."""
+    """The warnings and errors of the report. Only errors prevent a member from starting."""
 
     warnings: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
 
 
 def report(settings: Config | ConfigError, messages: Sequence[DeferredLog]) -> bool:
-    """Print the problems of the settings, or why they could not be read. Return whether they are valid."""
+    """Print the problems in the settings, or the error from loading them. Return whether they are valid."""
     found = Findings([_line(one.message, one.fields) for one in messages if one.level == "warn"])
     if isinstance(settings, ConfigError):
         found.errors.append(_error_line(settings))
@@ -97,7 +97,7 @@ def _check_log(config: Config, found: Findings) -> None:
 
 
 def _check_addresses(config: Config, found: Findings) -> None:
-    """Find listeners of different flags that need the same port."""
+    """Report listen URLs that conflict over the same port."""
     listeners = [
         (flag, url)
         for flag, urls in (
@@ -141,7 +141,7 @@ def _check_backup(config: Config, found: Findings) -> None:
 
 
 def _check_writable(flag: str, path: Path, found: Findings, *, is_directory: bool = True) -> None:
-    """Check that a path can be written, or created together with its parents."""
+    """Check that a path is writable, or can be created along with its parent directories."""
     path = path.absolute()
     existing = next(one for one in (path, *path.parents) if os.path.lexists(one))
     needs_directory = is_directory or existing != path
@@ -191,8 +191,9 @@ def _check_tls(config: Config, found: Findings) -> None:
         read_key_pair(config.discovery_cert, config.discovery_key, on_flaw)
     if errors:
         return
-    # OpenSSL may refuse a key or a cipher suite. Without a certificate, a setup would write one,
-    # and without files in memory it would write a copy of the key.
+    # Build the TLS contexts, because OpenSSL may reject a key or a cipher suite. Skip this if it would write
+    # a file: a generated certificate if none is configured, or a copy of the key on a system without
+    # in-memory files.
     if config.cert_file:
         if has_files_in_memory():
             ReloadingContext(client_port_setup(config, ()))
@@ -215,7 +216,7 @@ def _check_names(cert: str, advertised: Sequence[Url], found: Findings) -> None:
 
 
 def _check_peer_trust(config: Config, now: datetime.datetime, found: Findings) -> None:
-    """Warn if other members with the same CA file would refuse this one."""
+    """Warn if peers that use the same CA file would reject this member's certificate."""
     if not config.peer_trusted_ca_file:
         return
     trusted = read_authorities(config.peer_trusted_ca_file)
@@ -223,7 +224,7 @@ def _check_peer_trust(config: Config, now: datetime.datetime, found: Findings) -
     for cert, usage in ((config.peer_cert_file, Usage.SERVER), (outgoing, Usage.CLIENT)):
         chain = read_certificates(cert)
         try:
-            if chain[0].not_before <= now <= chain[0].not_after:  # otherwise it has a warning already
+            if chain[0].not_before <= now <= chain[0].not_after:  # expiry has its own warning
                 find_path(chain, trusted, usage, now)
         except BadCertificate as error:
             remedy = f"issue it for serverAuth and clientAuth with a CA of {config.peer_trusted_ca_file}"
@@ -237,7 +238,7 @@ def _error_line(error: ConfigError) -> str:
 
 
 def _line(message: str, fields: Mapping[str, object]) -> str:
-    """Return a log message as `file:line: message (details); remedy`."""
+    """Format a log message as `file:line: message (details); remedy`."""
     details = dict(fields)
     place = ":".join(str(part) for part in (details.pop("path", ""), details.pop("line", 0)) if part)
     hint = details.pop("hint", "")

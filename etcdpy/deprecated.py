@@ -1,7 +1,8 @@
-"""Python names of earlier releases. They still work, and each use causes a DeprecationWarning.
+"""Deprecated Python names from earlier releases. They still work, but each use emits a DeprecationWarning.
 
-`ALIASES` lists all of them. A module with a row there ends with `add_aliases(__name__)`. The aliases are
-added at run time, so type checkers and editors do not offer them. `docs/operate/upgrade.md` lists them.
+`ALIASES` defines all of them, and `docs/operate/upgrade.md` documents them. Each module listed in `ALIASES`
+ends with `add_aliases(__name__)`. The aliases are added at run time, so type checkers and editors do not
+offer them.
 """
 
 from __future__ import annotations
@@ -24,8 +25,9 @@ MOVED: Final[Mapping[str, str]] = {
     "etcdpy.server.log": "etcdpy.logs.logger",
 }
 
-# By module: `name`, `Class.attribute` or `Class.method(old arguments)`, and the new name in that module or
-# class. If a new name is not enough, a pair gives the advice for users and the implementation in `_ADAPTERS`.
+# For each module, maps an old `name`, `Class.attribute` or `Class.method(old arguments)` to its new name in
+# the same module or class. Where more than the name changed, the value is a pair: the advice for users and
+# the name of an adapter in the `_ADAPTERS` module.
 ALIASES: Final[Mapping[str, Mapping[str, str | tuple[str, str]]]] = {
     "etcdpy.client.errors": {"error_of": "error_from_status", "error_of_rpc": "error_from_rpc"},
     "etcdpy.client.lock_queue": {"QueueCalls": "LineCalls"},
@@ -76,7 +78,7 @@ def add_aliases(module_name: str) -> None:
 
 
 class _Alias:
-    """An old name and its replacement. In a class, it is the descriptor of the old attribute."""
+    """A deprecated name and its replacement. On a class, it acts as the descriptor for the old attribute."""
 
     def __init__(self, old: str, new: str | tuple[str, str]) -> None:
         self._old = old.replace(".__init__", "")
@@ -84,17 +86,17 @@ class _Alias:
         self.new, self._adapter = (new, "") if isinstance(new, str) else new
 
     def adapter(self) -> Any:
-        """Return the implementation, or None if the new name is enough."""
+        """Return the adapter function, or None for a simple rename."""
         return getattr(import_module(_ADAPTERS), self._adapter) if self._adapter else None
 
     def warn(self) -> None:
-        """Warn at the line that has called the caller of this method."""
+        """Emit a DeprecationWarning attributed to the code that used the old name."""
         warnings.warn(f"{self._old} is deprecated; use {self.new}", DeprecationWarning, stacklevel=3)
 
     def __get__(self, instance: object, owner: type) -> Any:
         adapter = self.adapter()
         if instance is None:
-            # `help` and `mock` read all attributes of a class, which is no use of the old name.
+            # Do not warn on class access: `help` and `mock` read every attribute of a class.
             return adapter or getattr(owner, self.new, self)
         self.warn()
         return adapter.__get__(instance, owner) if adapter else getattr(instance, self.new)
@@ -108,7 +110,7 @@ class _Alias:
 
 
 def _module_attribute(module_name: str, name: str) -> object:
-    """Return the object for a name that a module no longer has (PEP 562)."""
+    """Resolve a deprecated module attribute (the module-level `__getattr__` of PEP 562)."""
     new = ALIASES.get(module_name, {}).get(name)
     if new is not None:
         alias = _Alias(f"{module_name}.{name}", new)
@@ -126,7 +128,7 @@ def _module_attribute(module_name: str, name: str) -> object:
 
 
 def _with_old_arguments(method: Callable[..., Any], alias: _Alias) -> Callable[..., Any]:
-    """Wrap a method: a call goes to the alias if it has the old keyword or fits only the old form."""
+    """Wrap a method so that calls with the old keyword or the old signature go to the alias's adapter."""
 
     @functools.wraps(method)
     def dispatch(*args: object, **kwargs: object) -> Any:
@@ -144,7 +146,7 @@ def _with_old_arguments(method: Callable[..., Any], alias: _Alias) -> Callable[.
 
 
 def _accepts(function: Callable[..., Any], args: tuple[object, ...], kwargs: dict[str, object]) -> bool:
-    """Return whether the arguments fit a function's signature."""
+    """Return whether the arguments match the function's signature."""
     import inspect
 
     signature = inspect.signature(function)

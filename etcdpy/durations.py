@@ -1,4 +1,4 @@
-"""Durations as text in Go's form, such as `1m30s`, for flags, config files, logs and output."""
+"""Parses and formats Go-style durations such as `1m30s`, for flags, config files, logs and output."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ UNITS_NS: Final = {
     "h": 3600 * NANOSECONDS,
 }
 _PART: Final = re.compile(r"(?=.)([0-9]*)(?:\.([0-9]*))?([^0-9.]*)", re.DOTALL)
-# More digits overflow before the point and are below a nanosecond after it.
+# Beyond this many digits, the integer part overflows and the fraction is below one nanosecond.
 _DIGITS_MAX: Final = 20
 
 
 def parse_duration(text: str) -> float:
-    """Return the seconds of a duration. Raises ValueError with the message of `time.ParseDuration`."""
+    """Parse a duration into seconds. Raises ValueError with the same message as Go's `time.ParseDuration`."""
     invalid = ValueError(f"time: invalid duration {_quote(text)}")
     rest = text[1:] if text[:1] in ("-", "+") else text
     if rest == "0":
@@ -65,6 +65,6 @@ def _decimal(number: int, scale: int) -> str:
 
 
 def _quote(text: str) -> str:
-    """Quote a text as Go's package `time` does: each byte that is not printable ASCII as an escape."""
+    """Quote a string like Go's `time` package does, escaping every byte that is not printable ASCII."""
     data = re.sub(rb'["\\]', rb"\\\g<0>", text.encode("utf-8", "surrogateescape"))
     return '"' + "".join(chr(byte) if 0x20 <= byte < 0x80 else f"\\x{byte:02x}" for byte in data) + '"'

@@ -1,17 +1,17 @@
-"""Escapes text from a cluster or an archive, so that it cannot control a terminal or forge lines."""
+"""Escapes text from a cluster or an archive, so that it cannot inject terminal codes or fake lines."""
 
 from __future__ import annotations
 
 from typing import Final
 
-# Surrogates that stand for bytes that are not valid UTF-8.
+# The surrogates that `surrogateescape` uses for bytes that are not valid UTF-8.
 _INVALID_BYTES: Final = range(0xDC80, 0xDD00)
 
 
 def printable(text: str, *, keep: str = "") -> str:
-    r"""Write each character that is not printable, except those in `keep`, like `\n`, `\x1b` or `\u202e`.
+    r"""Escape non-printable characters (as `\n`, `\x1b` or `\u202e`), except those in `keep`.
 
-    Backslashes stay, so a second call changes nothing.
+    Backslashes are not escaped, so the function is idempotent.
     """
     if text.isprintable():
         return text

@@ -1,7 +1,7 @@
 """Makes files and directories durable. No other module calls `fsync`.
 
-On macOS `fsync` only passes the data to the drive, which may keep it in its cache. `F_FULLFSYNC` also flushes
-that cache. LMDB syncs its own file in the same way. All functions raise `OSError`.
+On macOS, `fsync` only passes the data to the drive, which may keep it in its cache. `F_FULLFSYNC` also
+flushes that cache. LMDB syncs its own file in the same way. All functions can raise `OSError`.
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ if _HAS_FCNTL := is_unix():  # `etcdpyctl` also runs on Windows
 if TYPE_CHECKING:
     from pathlib import Path
 
-# Errors of a file system that lacks an operation, for example SMB. Any other error means that data is lost.
+# Errors from a file system that does not support an operation (SMB, for example). Any other error means data
+# loss.
 UNSUPPORTED: Final = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL)
-# Errors of a write that end when some space is freed.
+# Write errors that go away once disk space is freed.
 NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT)
 
 BACKGROUND_INTERVAL_S: Final = 0.05
@@ -31,19 +32,19 @@ _WRITE_AND_WAIT: Final = 7  # all three flags of Linux's `sync_file_range`
 
 
 def sync_file(descriptor: int) -> None:
-    """Write the content and the metadata of an open file to disk."""
+    """Sync the contents and metadata of an open file to disk."""
     if not _try_full_sync(descriptor):
         os.fsync(descriptor)
 
 
 def sync_data(descriptor: int) -> None:
-    """Write the content and the size of an open file to disk. Its time stamps may be lost."""
+    """Sync the contents and size of an open file to disk. Its timestamps may not be synced."""
     if not _try_full_sync(descriptor):
         getattr(os, "fdatasync", os.fsync)(descriptor)
 
 
 def sync_path(path: Path) -> None:
-    """Write a file to disk, or the names in a directory."""
+    """Sync a file, or the entries of a directory, to disk."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         sync_file(descriptor)
@@ -52,9 +53,9 @@ def sync_path(path: Path) -> None:
 
 
 def sync_name(path: Path) -> None:
-    """Write a new name to disk, in a directory that the user has chosen.
+    """Sync the directory entry of a new file in a user-chosen directory.
 
-    It is not an error if that directory cannot be read or its file system cannot sync directories.
+    The sync is skipped if that directory is unreadable or its file system cannot sync directories.
     """
     try:
         sync_path(path.parent)
@@ -64,10 +65,10 @@ def sync_name(path: Path) -> None:
 
 
 class BackgroundSync:
-    """Writes a growing file to disk in pieces, during a `with` block and at its end. A sync has to follow.
+    """Context manager that writes a growing file to disk in chunks. The caller must still fsync it.
 
-    The disk then works beside the writer. And the log of a member on the same disk waits for one piece, where
-    it would wait for the whole file behind a single sync.
+    Disk I/O then overlaps with the writer. Also, a WAL sync on the same disk waits for one chunk at most,
+    instead of waiting for one large sync of the whole file.
     """
 
     def __init__(self, path: Path) -> None:
@@ -84,7 +85,7 @@ class BackgroundSync:
         self._is_abandoned = kind is not None
         self._ended.set()
         self._worker.join()
-        # The system may report lost data to only one sync.
+        # The OS may report a write error to only one sync call, so the final fsync could miss it.
         if self._error is not None and kind is None:
             raise self._error
 
@@ -109,7 +110,7 @@ class BackgroundSync:
 
 
 def _write_piece(descriptor: int, start: int) -> bool:
-    """Pass `PIECE_BYTES` of a file to the drive. Return False if the system cannot do that."""
+    """Write back `PIECE_BYTES` of a file to the drive. Return False if the system does not support this."""
     if sys.platform != "linux":
         return False
     import ctypes  # slow to import, and rarely needed
@@ -124,7 +125,7 @@ def _write_piece(descriptor: int, start: int) -> bool:
 
 
 def _try_full_sync(descriptor: int) -> bool:
-    """Sync with `F_FULLFSYNC`. Return False if the system or the file system does not have it."""
+    """Sync with `F_FULLFSYNC`. Return False if the OS or the file system does not support it."""
     command = getattr(fcntl, "F_FULLFSYNC", None) if _HAS_FCNTL else None
     if command is None:
         return False

@@ -1,4 +1,4 @@
-"""Lets a command remove its unfinished files before Ctrl-C, `kill` or a closed terminal ends it."""
+"""Lets a command remove its unfinished files before it exits on Ctrl-C, `kill` or a terminal hangup."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class Interrupted(KeyboardInterrupt):
-    """A signal has arrived. It takes its usual effect at the end of `DeferredSignals`."""
+    """Raised when a signal arrives. The signal is delivered again when the `DeferredSignals` block exits."""
 
 
 class DeferredSignals:
-    """Postpones the signals that end a program to the end of a `with` block."""
+    """Context manager that defers termination signals until the block exits."""
 
     def __init__(self) -> None:
         self._previous: dict[int, Any] = {}
@@ -30,7 +30,7 @@ class DeferredSignals:
     def __enter__(self) -> Self:
         if threading.current_thread() is threading.main_thread():
             for number in SIGNALS:
-                if signal.getsignal(number) not in (signal.SIG_IGN, None):  # as under nohup
+                if signal.getsignal(number) not in (signal.SIG_IGN, None):  # e.g. nohup
                     self._previous[number] = signal.signal(number, self._receive)
         return self
 
@@ -42,7 +42,10 @@ class DeferredSignals:
 
     @contextmanager
     def interruptible(self) -> Iterator[None]:
-        """Let the first signal end the block with an exception. Compiled code has to call Python for that."""
+        """Raise `Interrupted` inside the block when the first signal arrives.
+
+        Compiled code is interrupted only when it calls into Python.
+        """
         self._may_raise = True
         try:
             if self._received:

@@ -1,4 +1,4 @@
-"""What every server process needs: an event loop, the signals that stop it, and the notice to systemd."""
+"""Common setup for server processes: the event loop, stop signals and systemd readiness notification."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ T = TypeVar("T")
 
 # The signals that stop a server, with the names that Go writes to the log.
 SIGNAL_NAMES = {signal.SIGINT: "interrupt", signal.SIGTERM: "terminated"}
-# OPEN_MAX. macOS reports an infinite hard limit, and may refuse a soft limit above this one.
+# OPEN_MAX on macOS, which reports an infinite hard limit but may reject a soft limit above this value.
 MACOS_DESCRIPTORS_MAX = 10_240
-# How long a process whose work has ended waits for threads, such as one in a name look-up that hangs.
+# How long an exiting process waits for its threads. A thread may hang in a DNS lookup, for example.
 THREADS_WAIT_S = 3.0
 
 
 def run(program: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine on a new event loop, the fastest one that is installed.
+    """Run a coroutine on a new event loop (uvloop, if it is installed).
 
-    If a thread hangs after its end, the process exits: by the signal that the coroutine has returned, or
-    else with status 1.
+    If a thread still hangs after the coroutine finishes, force the process to exit: with the signal that the
+    coroutine returned, or otherwise with status 1.
     """
     queue_standard_error()
     try:
@@ -48,10 +48,10 @@ def run(program: Coroutine[Any, Any, T]) -> T:
             try:
                 result = runner.run(program)
                 if isinstance(result, signal.Signals):
-                    signal.signal(result, signal.SIG_DFL)  # the watchdog's thread may not do this
+                    signal.signal(result, signal.SIG_DFL)  # only the main thread may set handlers
                 return result
             finally:
-                with suppress(RuntimeError):  # no memory for a thread
+                with suppress(RuntimeError):  # not enough memory to start a thread
                     watchdog.start()
     finally:
         watchdog.cancel()
@@ -65,7 +65,7 @@ def _exit_now(result: object) -> None:
 
 
 def stop_signal() -> asyncio.Future[signal.Signals]:
-    """Return a future for the first signal that stops the process."""
+    """Return a future that resolves with the first SIGINT or SIGTERM received."""
     loop = asyncio.get_running_loop()
     received: asyncio.Future[signal.Signals] = loop.create_future()
 
@@ -79,9 +79,9 @@ def stop_signal() -> asyncio.Future[signal.Signals]:
 
 
 def end_by(which: signal.Signals) -> int:
-    """End the process by a signal after a clean stop, so that its parent sees the reason.
+    """Re-raise a signal after a graceful shutdown, so that the parent process sees why this one exited.
 
-    Returns the exit code for the first process of a container, which does not end by signals.
+    PID 1 in a container is not killed by the signal. In that case, return the exit code to use.
     """
     flush_all()
     signal.signal(which, signal.SIG_DFL)
@@ -90,8 +90,9 @@ def end_by(which: signal.Signals) -> int:
 
 
 def raise_descriptor_limit() -> None:
-    """Raise the soft limit of file descriptors to the hard limit, as Go programs do. Each connection needs
-    one. Only for a process that runs nothing else.
+    """Raise the soft file descriptor limit to the hard limit, as Go programs do.
+
+    Each connection needs a descriptor. The limit is process-wide, so do not call this in an embedded member.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     for wanted in (hard, MACOS_DESCRIPTORS_MAX):
@@ -115,7 +116,7 @@ def _notify(path: str, log: Logger) -> None:
     try:
         if path:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices:
-                # A leading @ stands for the zero byte of an abstract socket address.
+                # A leading @ represents the NUL byte of an abstract socket address.
                 notices.connect("\0" + path[1:] if path.startswith("@") else path)
                 notices.send(b"READY=1")
     except OSError as error:

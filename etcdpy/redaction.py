@@ -1,4 +1,4 @@
-"""Hides passwords and other secrets in settings, command lines and messages before they are shown."""
+"""Redacts passwords and other secrets in settings, command lines and messages before they are displayed."""
 
 from __future__ import annotations
 
@@ -10,15 +10,16 @@ if TYPE_CHECKING:
 
 HIDDEN: Final = "***"
 SECRET_WORDS: Final = ("PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL")
-# From `://` to the last `@` of a URL, because a password may contain `/`, `,` and `@` without escapes.
+# Matches from `://` to the last `@` of a URL, because a password may contain unescaped `/`, `,` and `@`.
 _IN_MESSAGE: Final = re.compile(r'(?<=://)(?!/)(?:(?!://)[^\s"])+(?=@)')
-# In a setting it may also contain spaces and quotes, and an endpoint needs no scheme.
+# In a setting, the password may also contain spaces and quotes, and an endpoint may have no scheme.
 _IN_URL: Final = re.compile(r"(?<=://)(?!/)(?:(?!://).)+(?=@)", re.DOTALL)
 _ENDPOINT_USER: Final = re.compile(r"(?<![^=])[^=:/@]+:(?!//)")
-# Options of a URL may be keys or signatures, except for those of `--backup-url`.
+# Query parameters may hold keys or signatures. Only `endpoint` and `region` (of `--backup-url`) are shown.
 _IN_QUERY: Final = re.compile(r"(?<=[?&])(?!endpoint=|region=)([^?&=]*=)[^&]+")
 _AGE_KEY: Final = re.compile(r"AGE-SECRET-KEY-\w*", re.IGNORECASE)
-# Up to the value. Quotes in a YAML list easily make one argument of a flag, a space and its value.
+# Matches a flag up to its value. A space also counts as a separator, because a quoted item in a YAML list
+# often joins a flag and its value into one argument.
 _FLAG: Final = re.compile(r"-+([^=\s]*)([=\s]?)")
 
 
@@ -28,12 +29,12 @@ def looks_secret(name: str) -> bool:
 
 
 def hide_in_message(text: str) -> str:
-    """Hide the credentials of each URL in a text, which may be JSON."""
+    """Redact the credentials of every URL in a string, which may be JSON."""
     return _IN_MESSAGE.sub(HIDDEN, text) if "@" in text else text
 
 
 def hide_in_setting(value: str, *, is_secret: bool = False) -> str:
-    """Hide the value of a secret setting, and otherwise private keys and the credentials in URLs."""
+    """Redact the whole value if `is_secret`; otherwise redact only private keys and URL credentials."""
     if is_secret and value:
         return HIDDEN
     shown = ",".join(map(_hide_in_endpoint, _IN_URL.sub(HIDDEN, value).split(",")))
@@ -43,14 +44,14 @@ def hide_in_setting(value: str, *, is_secret: bool = False) -> str:
 
 
 def _hide_in_endpoint(endpoint: str) -> str:
-    """Hide `user:password` before the last `@`. The time must be linear, because clients send URLs too."""
+    """Redact `user:password` before the last `@`. Must take linear time, since clients send URLs too."""
     head, _, host = endpoint.rpartition("@")
     user = _ENDPOINT_USER.search(head)
     return endpoint if user is None else f"{head[: user.start()]}{HIDDEN}@{host}"
 
 
 def hide_in_arguments(arguments: Sequence[str], is_secret: Callable[[str], bool] = looks_secret) -> list[str]:
-    """Hide the secrets in a command line. `is_secret` receives the names of flags without dashes."""
+    """Redact the secrets in a command line. `is_secret` receives flag names without the leading dashes."""
     shown: list[str] = []
     is_next_secret = False
     for argument in arguments:

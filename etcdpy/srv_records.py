@@ -1,4 +1,4 @@
-"""Looks up the SRV records in which DNS lists the members of a cluster and their endpoints for clients."""
+"""Looks up the DNS SRV records that list the members of a cluster and their client endpoints."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Address = tuple[str, int]
 
 
 class LookupFailed(Exception):
-    """A DNS lookup failed; the text names the query."""
+    """A DNS lookup failed. The message includes the queried name."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -98,10 +98,10 @@ class BlockingResolver(DnsResolver):
 async def find_client_endpoints(
     domain: str, service_name: str, resolver: SrvResolver
 ) -> list[tuple[str, SrvRecord]]:
-    """Return the client URLs in the SRV records of a domain, those with https first.
+    """Return the client URLs from the SRV records of a domain, https URLs first.
 
     Args:
-        service_name: suffix of the names of the services (`--discovery-srv-name`), or empty.
+        service_name: the service name suffix (`--discovery-srv-name`), or empty.
 
     Raises:
         LookupFailed: there are no records.

@@ -1,4 +1,4 @@
-"""Differences between operating systems. The client and `etcdpyctl` run on all; the other parts need Unix."""
+"""Operating system differences. The client and `etcdpyctl` run everywhere; all other parts need Unix."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 NEEDS_UNIX: Final = (
     "{} needs Linux or macOS; on Windows, run it in WSL or Docker. Only etcdpyctl and etcdpy.client run here."
 )
-# On Linux and macOS, `time.monotonic` stands still while the machine is suspended. These clocks do not.
+# A clock that keeps running while the machine is suspended, unlike `time.monotonic` on Linux and macOS.
 BOOT_CLOCK: Final[int | None] = getattr(
     time, "CLOCK_MONOTONIC" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None
 )
@@ -31,7 +31,7 @@ def is_unix() -> bool:
 
 @cache
 def c_library() -> CDLL:
-    """Return the C library. Each `CDLL` defines a class, which only the garbage collector can free."""
+    """Return the C library. Cached, because each `CDLL` creates a class that only the GC can free."""
     import ctypes  # slow to import, and rarely needed
 
     return ctypes.CDLL(None, use_errno=True)

@@ -1,4 +1,4 @@
-"""Text as editors, shells and environment files deliver it: encodings, byte order marks, quotes."""
+"""Normalizes text from editors, shells and environment files: encodings, byte order marks and quotes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ BOM: Final = "\ufeff"
 QUOTES: Final = {'"': '"', "'": "'", "\u201c": "\u201d", "\u2018": "\u2019"}
 _TRUE: Final = ("1", "t", "T", "TRUE", "true", "True")
 _FALSE: Final = ("0", "f", "F", "FALSE", "false", "False")
-# Notepad and `>` in Windows PowerShell write UTF-16. Without a mark, it shows in the zero bytes of ASCII.
+# Notepad and PowerShell's `>` write UTF-16. Without a BOM, it is detected by the NUL bytes in ASCII text.
 _WIDE_ENCODINGS: Final = (
     (re.escape(codecs.BOM_UTF32_LE) + b"|" + re.escape(codecs.BOM_UTF32_BE), "utf-32"),
     (re.escape(codecs.BOM_UTF16_LE) + b"|" + re.escape(codecs.BOM_UTF16_BE), "utf-16"),
@@ -22,7 +22,7 @@ _WIDE_ENCODINGS: Final = (
 
 
 def wide_encoding(head: bytes) -> str | None:
-    """Return the form of UTF-16 or UTF-32 in which a text begins, None for any other encoding."""
+    """Detect UTF-16 or UTF-32 from the first bytes of a text. Return the codec name, or None otherwise."""
     return next((name for pattern, name in _WIDE_ENCODINGS if re.match(pattern, head)), None)
 
 
@@ -32,13 +32,13 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
 
 
 def read_password_file(path: str) -> str:
-    """Return the password in a file, without the last line ends. Raises ValueError, which names the file."""
+    """Return the password in a file, without trailing newlines. Raises ValueError with the file name."""
     try:
         with open(path, "rb") as file:
             text = decode_text(file.read())
     except OSError as error:
         raise ValueError(f"{path}: {error.strerror}") from error
-    except UnicodeDecodeError:  # it would quote the password
+    except UnicodeDecodeError:  # its message would quote the password
         raise ValueError(f"{path} is not UTF-8; save it in that encoding") from None
     password = re.sub(r"\r\n?", "\n", text).rstrip("\n")
     if not password:
@@ -47,20 +47,20 @@ def read_password_file(path: str) -> str:
 
 
 def text_bytes(text: str) -> bytes:
-    """Return the bytes of an argument. `os.fsencode` changes invalid ones on Windows."""
+    """Return the raw bytes of a command-line argument. `os.fsencode` would alter invalid bytes on Windows."""
     return text.encode(sys.getfilesystemencoding(), "surrogateescape")
 
 
 def as_argument(text: str) -> str:
-    """Return a text from UTF-8 as the locale decodes the same bytes in an argument."""
+    """Re-decode UTF-8 text with the locale's encoding, as if it had been a command-line argument."""
     return text.encode("utf-8", "surrogateescape").decode(sys.getfilesystemencoding(), "surrogateescape")
 
 
 def unwrap(text: str) -> str:
-    """Remove white space, a byte order mark and one pair of quotes around a value.
+    """Strip whitespace, a byte order mark and one pair of surrounding quotes from a value.
 
-    A shell leaves the CR of an environment file from Windows in each value. `docker run --env-file` and
-    `cmd.exe` leave quotes.
+    When a shell reads an environment file with Windows line endings, each value keeps its CR. `docker run
+    --env-file` and `cmd.exe` keep quotes.
     """
     text = text.removeprefix(BOM).strip()
     closing = QUOTES.get(text[:1])
@@ -69,12 +69,12 @@ def unwrap(text: str) -> str:
 
 
 def parse_bool(text: str) -> bool:
-    """Convert a text as Go's `strconv.ParseBool` does. Raises ValueError with its message."""
+    """Parse a boolean like Go's `strconv.ParseBool`. Raises ValueError with the same message as Go."""
     if text not in _TRUE + _FALSE:
         raise ValueError(f'strconv.ParseBool: parsing "{text}": invalid syntax')
     return text in _TRUE
 
 
 def split_list(text: str) -> tuple[str, ...]:
-    """Split a list at commas. Quotes around it or its items, spaces and empty items are dropped."""
+    """Split a comma-separated list, dropping spaces, empty items, and quotes around the list or its items."""
     return tuple(item for part in unwrap(text).split(",") if (item := unwrap(part)))

@@ -1,7 +1,7 @@
-"""A queue and a thread in front of a log output, so that an output that hangs does not stop the event loop.
+"""A queue and a writer thread for each log output, so that a blocked output cannot stall the event loop.
 
-A full queue drops its oldest lines: the newest ones say why a process has ended. Lines that are dropped or
-cannot be written are counted, and a line with their number marks the gap when the output works again.
+A full queue drops its oldest lines, because the newest ones explain why a process exited. Lines that are
+dropped or cannot be written are counted, and the count is logged when the output works again.
 """
 
 from __future__ import annotations
@@ -23,22 +23,22 @@ if TYPE_CHECKING:
 
     from etcdpy.logs.outputs import Output
 
-# For each output: about 20,000 lines.
+# Queue capacity per output: about 20,000 lines.
 QUEUE_BYTES_MAX = 4 << 20
-# Lines are joined, because the thread has to wait for the interpreter lock after each write.
+# Lines are written in batches, because the thread has to reacquire the GIL after each write.
 WRITE_BYTES_MAX = 1 << 16
-# How long a process that exits waits for its last lines.
+# How long an exiting process waits for queued lines to be written.
 FLUSH_S_MAX = 1.0
 
 _open_queues: set[LineQueue] = set()
 
 
 class LineQueue:
-    """A sink that never waits for its output. Thread-safe.
+    """A sink that never blocks on its output. Thread-safe.
 
     Attributes:
         dropped_lines: the number of lines that were lost.
-        describe_gap: returns the line that reports a number of lost lines.
+        describe_gap: formats the log line that reports how many lines were lost.
     """
 
     def __init__(self, output: Output) -> None:
@@ -63,7 +63,7 @@ class LineQueue:
             self._changed.notify_all()
 
     def flush(self, timeout_s: float = FLUSH_S_MAX) -> None:
-        """Wait until all lines are written. After a timeout, do not wait again for the same write."""
+        """Wait until all lines are written. After a timeout, return immediately until that write ends."""
         with self._changed:
             if not self._is_stuck:
                 self._is_stuck = not self._changed.wait_for(
@@ -89,13 +89,13 @@ class LineQueue:
                 self._is_writing = True
             try:
                 self._write_next()
-            except MemoryError:  # the thread must survive for the line about that
+            except MemoryError:  # keep the thread alive so that the error can be logged
                 time.sleep(FLUSH_S_MAX / 100)
         self._output.close()
         _open_queues.discard(self)
 
     def _write_next(self) -> None:
-        """Write the oldest lines, after the report of a gap before them."""
+        """Write a batch of the oldest lines, preceded by a notice if lines were dropped."""
         with self._changed:
             dropped, lines = self.dropped_lines, [self._lines.popleft()]
             size = len(lines[0])
@@ -124,7 +124,7 @@ def dropped_lines() -> int:
 
 @atexit.register
 def flush_all() -> None:
-    """Give all queues a moment to write their lines. Call it before an exit that skips `atexit`."""
+    """Wait briefly for all queues to drain. Call this before an exit that skips `atexit`."""
     deadline = time.monotonic() + FLUSH_S_MAX
     for queue in tuple(_open_queues):
         queue.flush(deadline - time.monotonic())
@@ -142,14 +142,14 @@ class _QueuedText(io.TextIOBase):
 
 
 def queue_standard_error() -> None:
-    """Queue what Python itself writes to `sys.stderr`, such as tracebacks, unless that is redirected."""
+    """Route Python's own `sys.stderr` output, such as tracebacks, through the queue, unless redirected."""
     if sys.stderr is sys.__stderr__:
-        stream_queue(2)  # a thread cannot be started while Python exits
+        stream_queue(2)  # start the thread now; that is impossible during interpreter shutdown
         sys.stderr = _QueuedText()
 
 
 def _forget_queues() -> None:
-    """Forget the queues in a child process, which lacks their threads."""
+    """Discard the queues in a forked child process, where their threads do not exist."""
     _open_queues.clear()
     stream_queue.cache_clear()
 

@@ -1,11 +1,11 @@
-"""The logger, which writes lines in the format of etcd's zap logger for tools that read etcd's log.
+"""A logger that writes the same format as etcd's zap logger, so that tools for etcd's logs keep working.
 
-A line is a JSON object: level, ts, caller, msg, then the fields in the order of the call, with dashes for
-underscores (`member_id=1` becomes `"member-id":1`). `console` is zap's tab-separated format. The caller is
-the module and line of the code that logs, determined from its stack frame.
+Each line is a JSON object with level, ts, caller and msg, followed by the fields in argument order.
+Underscores in field names become dashes (`member_id=1` becomes `"member-id":1`). `console` is zap's
+tab-separated format. `caller` is the module and line of the logging call, taken from its stack frame.
 
-A disabled level costs only one comparison. Logging must not stop a server, so its lines pass through the
-queues of `line_queue`, and a line that cannot be written is dropped.
+A disabled level costs only one comparison. Logging must not stall a server, so lines pass through the queues
+in `line_queue`, and a line that cannot be written is dropped.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Level(IntEnum):
 
     @classmethod
     def parse(cls, text: str) -> Level:
-        """Parse a level in any case, as zap does. Raises BadLogSetting."""
+        """Parse a level name case-insensitively, as zap does. Raises BadLogSetting."""
         name = {"": "INFO", "WARNING": "WARN"}.get(text.upper(), text.upper())
         if name not in cls.__members__:
             raise BadLogSetting(f'unrecognized level: "{text}"')
@@ -53,7 +53,7 @@ class Level(IntEnum):
 
 
 class Logger:
-    """Writes lines of at least `level` to its sinks, which loggers from `named` and `bind` share."""
+    """Writes lines at or above `level` to its sinks. Loggers from `named` or `bind` share the sinks."""
 
     __slots__ = ("_bound", "_console", "_name", "_sinks", "level")
 
@@ -88,7 +88,7 @@ class Logger:
         return Logger(self.level, self._sinks, console=self._console, name=self._name, bound=bound)
 
     def is_enabled_for(self, level: Level) -> bool:
-        """Return whether lines of this level are written, for callers whose fields are slow to compute."""
+        """Return whether this level is enabled, so that callers can skip computing expensive fields."""
         return level >= self.level
 
     def debug(self, message: str, /, **fields: object) -> None:
@@ -114,7 +114,7 @@ class Logger:
         raise SystemExit(1)
 
     def close(self) -> None:
-        """Give queued lines a moment to be written, and close the files."""
+        """Wait briefly for queued lines to be written, then close the files."""
         for sink in self._sinks:
             sink.close()
 
@@ -129,7 +129,7 @@ class Logger:
             sink.write(data)
 
     def describe_gap(self, lines: int) -> bytes:
-        """Return the line that reports lost lines. It is written at any level."""
+        """Return the log line that reports dropped lines. It is written regardless of the log level."""
         message = "dropped log lines because the output was blocked or failed"
         return self._encode_line(Level.WARN, find_caller(1), message, {"dropped_lines": lines})
 
@@ -170,7 +170,7 @@ def open_logger(
     """Create a logger for these outputs. Raises BadLogSetting.
 
     Args:
-        is_queued: threads write the lines. Code on an event loop needs this.
+        is_queued: write lines in background threads. Required for code that runs on an event loop.
     """
     check_log_settings(outputs, level, log_format, rotation)
     sinks = [open_sink(output, rotation) for output in outputs or (DEFAULT,)]
@@ -204,7 +204,7 @@ _second_text: tuple[int, str] = (-1, "")
 
 
 def timestamp() -> str:
-    """Return the current time in UTC with microseconds. The text of the last second is cached."""
+    """Return the current UTC time with microseconds. The formatted date and time are cached per second."""
     global _second_text
     second, nanoseconds = divmod(time.time_ns(), 1_000_000_000)
     kept, text = _second_text
@@ -218,7 +218,7 @@ _module_text: dict[CodeType, str] = {}
 
 
 def find_caller(depth: int) -> str:
-    """Return `package/module.py:line` of the code that called the public method `depth` frames above."""
+    """Return the call site, as `package/module.py:line`, `depth` frames above this function's caller."""
     frame = sys._getframe(depth + 1)
     code = frame.f_code
     module = _module_text.get(code)
@@ -237,7 +237,7 @@ def stack_of(fields: dict[str, object]) -> str | None:
 
 
 def encode_value(value: object) -> str:
-    """Encode a field's value as JSON. Types that JSON does not have are converted by `plain` or `str`."""
+    """Encode a field's value as JSON. Non-JSON types are converted with `plain` or `str`."""
     if isinstance(value, str):
         return encode_basestring(str(value.value) if isinstance(value, Enum) else value)
     if value is None or value is True or value is False or isinstance(value, int | float):
@@ -246,7 +246,7 @@ def encode_value(value: object) -> str:
 
 
 def plain(value: object) -> object:
-    """Convert a value to types of JSON: bytes to text, durations to Go's format, errors to their message."""
+    """Convert a value to JSON types: bytes to text, durations to Go's format, errors to their message."""
     if isinstance(value, Enum):
         return value.name
     if isinstance(value, float):

@@ -1,11 +1,11 @@
 """Log outputs (`--log-outputs`): standard streams, files, and a file with rotation.
 
-`default` and `systemd/journal` are standard error, which journald collects from a systemd unit; the socket
-protocol of the journal is not supported. Any other name is the path of a file.
+`default` and `systemd/journal` write to standard error, which journald collects from a systemd unit. The
+journal's socket protocol is not supported. Any other name is a file path.
 
 Rotation (`--log-rotation-config-json`): before a line would make the file larger than `maxsize` megabytes,
-the file is renamed with a time stamp. Old files are removed by number and age. With `compress` they are
-compressed in a thread.
+the file is renamed with a timestamp. Old files are removed by count and age. With `compress`, they are
+compressed in a background thread.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class BadLogSetting(ValueError):
 
 
 class Sink(Protocol):
-    """Takes complete lines. Its methods must not raise, because logging must not stop a member."""
+    """Receives complete log lines. Its methods must not raise, because logging must not stop a member."""
 
     def write(self, line: bytes) -> object: ...
 
@@ -41,10 +41,10 @@ class Sink(Protocol):
 
 
 class Output(Sink, Protocol):
-    """A sink that writes before it returns, and may therefore block."""
+    """A sink that writes synchronously and may therefore block."""
 
     def write(self, line: bytes) -> bool:
-        """Return whether the line was written."""
+        """Write a line and return whether that succeeded."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,8 +149,8 @@ class RotatedFile:
             if self._bytes and self._bytes + len(line) > self._bytes_max:
                 try:
                     self._rotate()
-                except (OSError, RuntimeError):  # the second if the thread of `compress` cannot start
-                    # Continue with the large file, and try again after another `maxsize` megabytes.
+                except (OSError, RuntimeError):  # RuntimeError: the `compress` thread cannot start
+                    # Keep writing to the oversized file, and retry after another `maxsize` megabytes.
                     self._bytes = 0
             self._bytes += len(line)
             return self._descriptor is not None and write_all(self._descriptor, line)

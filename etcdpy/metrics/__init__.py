@@ -1,11 +1,11 @@
-"""Histograms, and metrics in the text format of Prometheus.
+"""Histograms and metric output in the Prometheus text format.
 
-Each package counts in objects of its own: integers, and `Histogram` for sizes and durations. There is no
-registry and no lock. For a scrape, the values are collected into `Family` objects, and `exposition` formats
+Each package keeps its own counters: plain integers, and `Histogram` for sizes and durations. There is no
+registry and no lock. On a scrape, the values are collected into `Family` objects, and `exposition` formats
 them.
 
-`prometheus_client` is not used. It derives the type of a metric from the ending `_total`, which etcd does not
-follow, and it is slow: formatting a thousand series would delay all requests.
+`prometheus_client` is not used, for two reasons. It ties the metric type to the `_total` suffix, a convention
+that etcd does not follow. It is also slow: formatting a thousand series would delay all requests.
 """
 
 from etcdpy.metrics.exposition import CONTENT_TYPE, Family, exposition, labels

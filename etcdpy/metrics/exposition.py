@@ -1,4 +1,4 @@
-"""Formatting of metrics in the text format of Prometheus, version 0.0.4."""
+"""Formats metrics in the Prometheus text format, version 0.0.4."""
 
 from collections.abc import Iterable
 from decimal import Decimal
@@ -18,7 +18,7 @@ def labels(**values: str) -> str:
 
 
 def number(value: float) -> str:
-    """Format a number as Go does: with an exponent from 1e6 on and below 1e-4."""
+    """Format a number as Go does, with an exponent if its magnitude is at least 1e6 or below 1e-4."""
     if value == 0 or 1e-4 <= abs(value) < 1e6:
         return str(int(value)) if value == int(value) else repr(float(value))
     if value == float("inf"):
@@ -51,7 +51,7 @@ class Family:
         return family
 
     def add(self, value: float, labelled: str = "") -> None:
-        """Add a series. `labelled` is a result of `labels`."""
+        """Add a series. `labelled` is a string returned by `labels`."""
         name = f"{self.name}{{{labelled}}}" if labelled else self.name
         self._lines.append(f"{name} {number(value)}\n")
 

@@ -10,8 +10,8 @@ class Histogram:
     """Counts values by bucket.
 
     Attributes:
-        bounds: inclusive upper bounds of all buckets except the last, which has none.
-        counts: number of values in each bucket. They are not cumulative, unlike in the text format.
+        bounds: inclusive upper bounds of all buckets except the last, which is unbounded.
+        counts: number of values in each bucket. Unlike in the text format, the counts are not cumulative.
         sum: sum of all values.
     """
 
@@ -23,10 +23,10 @@ class Histogram:
         self.sum = 0.0
 
     def observe(self, value: float, times: int = 1) -> None:
-        """Count `value`, `times` times."""
+        """Record `times` observations of `value`."""
         bounds = self.bounds
         low, high = 0, len(bounds)
-        while low < high:  # compiled, a third of the instructions of `bisect_left`
+        while low < high:  # when compiled, this takes a third as many instructions as `bisect_left`
             middle = (low + high) >> 1
             if bounds[middle] < value:
                 low = middle + 1
@@ -37,5 +37,5 @@ class Histogram:
 
     @property
     def count(self) -> int:
-        """Number of all values."""
+        """Total number of observations."""
         return sum(self.counts)

@@ -1,6 +1,6 @@
-"""Metrics of the process: memory, processor time, file descriptors, network traffic.
+"""Process metrics: memory, CPU time, file descriptors and network traffic.
 
-They are read from /proc on Linux. On other systems they are missing, as in the Go client library.
+They are read from /proc on Linux. On other systems they are omitted, as in the Go client library.
 """
 
 import functools
@@ -12,14 +12,14 @@ from pathlib import Path
 from etcdpy.metrics.exposition import Family
 
 _PROC = Path("/proc/self")
-# Positions in /proc/self/stat after the name of the command. proc(5) counts these fields from 3.
+# Field indexes in /proc/self/stat, counted after the command name. Index 0 is field 3 in proc(5).
 _USER_TICKS, _SYSTEM_TICKS, _START_TICKS, _VIRTUAL_BYTES, _RESIDENT_PAGES = 11, 12, 19, 20, 21
 # The value that Go reports if there is no limit.
 _UNLIMITED = 2**64 - 1
 
 
 def process_families() -> Iterator[Family]:
-    """Yield the metrics of Prometheus' process collector and two more of etcd."""
+    """Yield the metrics of the Prometheus process collector, plus etcd's two file descriptor metrics."""
     try:
         fields = (_PROC / "stat").read_text().rpartition(")")[2].split()
         open_descriptors = len(os.listdir(_PROC / "fd"))
@@ -69,7 +69,7 @@ def process_families() -> Iterator[Family]:
 
 
 def _network_bytes() -> tuple[int, int]:
-    """Return the bytes received and sent in the network namespace; Linux does not count them by process."""
+    """Return the bytes received and sent in the network namespace. Linux has no per-process counters."""
     names: list[str] = []
     for line in (_PROC / "net/netstat").read_text().splitlines():
         fields = line.split()

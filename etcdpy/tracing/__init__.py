@@ -1,5 +1,5 @@
 """Distributed tracing with OpenTelemetry. Imported only with `--enable-distributed-tracing`.
 
-Spans, attributes and events are those of etcd. Services and transports contain no code for tracing: `Tracing`
-wraps the handlers of methods, and each sampled call, in objects with the same interface.
+Spans, attributes and events match etcd's. Services and transports contain no tracing code. Instead, `Tracing`
+wraps each method handler and each sampled call in an object with the same interface.
 """

@@ -1,4 +1,4 @@
-"""Calls that end their spans: each passes everything to another call and observes what the service does."""
+"""`Call` wrappers that forward everything to the wrapped call and end their spans at the right time."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     StartSpan = Callable[[str, dict[str, str | int | bool]], Span]
 
-# The errors of a server. Others are the client's and leave the status of the span unset.
+# Status codes that count as server errors. All other codes leave the span status unset.
 SERVER_ERRORS = frozenset(
     {
         Code.UNKNOWN,
@@ -33,10 +33,10 @@ SERVER_ERRORS = frozenset(
 
 
 class TracedCall(Call):
-    """A call with a span that ends with it.
+    """A call wrapper that ends its span when the RPC ends.
 
     Attributes:
-        span: the parent of spans that begin within the call.
+        span: the parent of spans that start during the RPC.
     """
 
     def __init__(self, call: Call, span: Span) -> None:
@@ -58,15 +58,15 @@ class TracedCall(Call):
     def _end(self, error: RpcError | None = None) -> None:
         if not self._has_ended:
             self._has_ended = True
-            self._call.counts = self.counts  # the router replaces those of malformed requests
+            self._call.counts = self.counts  # the router swaps the counters for malformed requests
             self.ended(error)
-            # These are reference cycles between call and service.
+            # Break the reference cycles between the call and the service.
             self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
 
-    # Callbacks of the other call.
+    # Callbacks from the wrapped call.
 
     def receive(self, data: bytes) -> None:
-        """Pass a message of the client to the service."""
+        """Pass a client message to the service."""
         if self.on_message is not None:
             self.on_message(data)
 
@@ -85,7 +85,7 @@ class TracedCall(Call):
         if on_cancel is not None:
             on_cancel()
 
-    # Methods for the service.
+    # Methods called by the service.
 
     def reply(self, message: bytes) -> None:
         self._end()
@@ -149,7 +149,7 @@ class TracedCall(Call):
 
 
 class ServerCall(TracedCall):
-    """A call of a client, with the span that has its status."""
+    """A client RPC with its top-level span, which records the RPC status."""
 
     def ended(self, error: RpcError | None) -> None:
         """Set the status and end the span."""
@@ -162,7 +162,7 @@ class ServerCall(TracedCall):
 
 
 class KeepAliveCall(TracedCall):
-    """A stream of renewals, each with a span. Responses have the order of the requests."""
+    """A keep-alive stream with one span per renewal. Responses are sent in request order."""
 
     def __init__(self, call: Call, span: Span, start_span: StartSpan) -> None:
         super().__init__(call, span)
@@ -174,7 +174,7 @@ class KeepAliveCall(TracedCall):
         try:
             request = decode_request(pb.LeaseKeepAliveRequest, data)
         except DecodeError:
-            pass  # the service ends the call
+            pass  # the service will fail the RPC
         else:
             self._renewals.append(self._start_span("lease_renew", {"id": request.ID}))
         super().receive(data)
@@ -185,13 +185,13 @@ class KeepAliveCall(TracedCall):
         super().send(message)
 
     def ended(self, error: RpcError | None) -> None:
-        """End the span of the renewal that has failed. Later ones have not started in etcd."""
+        """End the span of the failed renewal. Later renewals are not traced, since etcd never starts them."""
         if self._renewals:
             self._renewals.popleft().end()
 
 
 class WatchCall(TracedCall):
-    """A stream of watches. The span of a watch ends when the client cancels it, or with the stream."""
+    """A watch stream with one span per watch. A span ends when its watch is canceled or the stream ends."""
 
     def __init__(self, call: Call, span: Span, start_span: StartSpan) -> None:
         super().__init__(call, span)
@@ -201,11 +201,11 @@ class WatchCall(TracedCall):
         self._watches: dict[int, Span] = {}
 
     def receive(self, data: bytes) -> None:
-        """Start or end the span of a watch. The service responds before it returns."""
+        """Start or end the span of a watch. This relies on the service responding synchronously."""
         try:
             request = decode_request(pb.WatchRequest, data)
         except DecodeError:
-            request = pb.WatchRequest()  # the service ends the call
+            request = pb.WatchRequest()  # the service will fail the RPC
         if request.HasField("create_request"):
             self._new = self._start_span("watch", watch_attributes(request.create_request))
         super().receive(data)
@@ -216,7 +216,7 @@ class WatchCall(TracedCall):
                 span.end()
 
     def send(self, message: bytes) -> None:
-        """Keep the span of a created watch. As in etcd, that of a refused one never ends, so it is lost."""
+        """Keep the span of a created watch. As in etcd, a rejected watch's span is never exported."""
         if self._new is not None:
             response = pb.WatchResponse.FromString(message)
             if response.created and not response.canceled:
@@ -230,7 +230,7 @@ class WatchCall(TracedCall):
 
 
 def watch_attributes(request: pb.WatchCreateRequest) -> dict[str, str | int | bool]:
-    """Return the attributes of a watch."""
+    """Return the span attributes for a watch request."""
     return {
         "key": text(request.key or b"\0"),
         "range_end": "" if request.range_end == b"\0" else text(request.range_end),
@@ -242,5 +242,8 @@ def watch_attributes(request: pb.WatchCreateRequest) -> dict[str, str | int | bo
 
 
 def text(key: bytes) -> str:
-    """Return a key as an attribute. OTLP has only UTF-8; etcd loses all spans of a batch with other bytes."""
+    """Decode a key for use as a span attribute, replacing invalid bytes.
+
+    OTLP strings must be UTF-8. etcd loses a whole batch of spans if one contains invalid bytes.
+    """
     return key.decode("utf-8", "replace")

@@ -1,4 +1,4 @@
-"""The operations that have a span of their own below that of the call, with their attributes."""
+"""Defines which operations get a child span under the RPC span, and the attributes of those spans."""
 
 from __future__ import annotations
 
@@ -92,4 +92,4 @@ OPERATIONS: dict[str, tuple[str, Callable[[bytes], Attributes]]] = {
     "/etcdserverpb.Lease/LeaseGrant": ("lease_grant", _lease_grant),
     "/etcdserverpb.Lease/LeaseRevoke": ("lease_revoke", _lease_revoke),
 }
-"""Name of the span, and the function that returns its attributes for a request, by path of the method."""
+"""Maps a method path to the span name and a function that extracts span attributes from the request."""

@@ -41,31 +41,31 @@ if TYPE_CHECKING:
     from etcdpy.server.member_api import MemberApi
     from etcdpy.server.proposals import Done, Result
 
-# The instrumentation scopes of etcd 3.7: the spans of calls are made by a library.
+# The instrumentation scopes that etcd 3.7 reports. Its RPC spans come from the otelgrpc library.
 CALL_SCOPE = ("go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc", "0.68.0")
 SCOPE = "go.etcd.io/etcd"
-# A member that stops waits this long for a collector that does not respond.
+# How long shutdown waits for an unresponsive collector.
 FLUSH_SECONDS_MAX = 2.0
-# Errors of proposals that this member has not applied.
+# Errors that mean that this member did not apply the proposal.
 NOT_APPLIED = (RequestTooLarge, TooManyRequests, Stopped, Timeout, CallerDeadline)
-# Methods in which etcd identifies the user while it makes the proposal.
+# Methods for which etcd authenticates the user while it creates the proposal.
 IDENTIFIED_BY_PROPOSAL = ("/etcdserverpb.KV/", "/etcdserverpb.Auth/", "/etcdserverpb.Maintenance/Alarm")
 COMPACT = "/etcdserverpb.KV/Compact"
 NO_CONTEXT = Context()
 
 
 class Tracing:
-    """Traces the client calls of one member."""
+    """Traces the client RPCs of one member."""
 
     def __init__(self, config: Config, api: MemberApi) -> None:
-        """Start to observe the proposals of `api`."""
+        """Set up the exporter and start tracing the proposals of `api`."""
         self._rate = config.distributed_tracing_sampling_rate / SAMPLING_RATE_MAX
         self._random = Random()
         attributes = {"service.name": config.distributed_tracing_service_name}
         if config.distributed_tracing_instance_id:
             attributes["service.instance.id"] = config.distributed_tracing_instance_id
         self._provider = TracerProvider(
-            sampler=ALWAYS_ON,  # `start_call` selects the calls
+            sampler=ALWAYS_ON,  # `start_call` does the sampling
             resource=OTELResourceDetector().detect().merge(Resource(attributes)),
             shutdown_on_exit=False,
         )
@@ -75,22 +75,23 @@ class Tracing:
         self._tracer = self._provider.get_tracer(SCOPE)
         self._propagator = TraceContextTextMapPropagator()
         self._current: Span | None = None
-        """The span of the operation that a service is working on."""
+        """The span of the operation that is currently being handled."""
         api.propose = partial(self._propose, api.propose)
         api.hash_password = partial(self._hash_password, api.hash_password)
 
     async def close(self) -> None:
-        """Export the remaining spans, for a limited time."""
+        """Export the remaining spans, waiting at most `FLUSH_SECONDS_MAX`."""
         flush = Thread(target=self._provider.shutdown, daemon=True)
         flush.start()
         await asyncio.get_running_loop().run_in_executor(None, flush.join, FLUSH_SECONDS_MAX)
         if flush.is_alive():
-            Thread(target=self._exporter.shutdown, daemon=True).start()  # it may wait for the export
+            Thread(target=self._exporter.shutdown, daemon=True).start()  # may block on a running export
 
     def start_call(self, call: Call) -> Call:
-        """Return the call to pass to the router: a `ServerCall` if it is sampled.
+        """Return the call to pass to the router, wrapped in a `ServerCall` if it is sampled.
 
-        The client's span decides, if there is one. OpenTelemetry's samplers would cost as much as a Put.
+        If the client sent a parent span, its sampling decision applies. OpenTelemetry's samplers are not
+        used, because they would cost as much as a Put.
         """
         context = NO_CONTEXT
         if "traceparent" in call.metadata:
@@ -107,14 +108,14 @@ class Tracing:
         """Start the span of an operation."""
         return self._tracer.start_span(name, set_span_in_context(parent, NO_CONTEXT), attributes=attributes)
 
-    # Handlers of methods.
+    # Method handlers.
 
     def make_router(self, member: MemberView, methods: Iterable[Method]) -> Router:
         """Return a router that traces its calls."""
         return TracedRouter(member, methods, self)
 
     def trace_method(self, method: Method) -> Method:
-        """Return the method with a handler that starts the span of the operation, if the call is sampled."""
+        """Wrap a method's handler so that it starts an operation span for sampled RPCs."""
 
         def handle(call: Call, data: bytes) -> None:
             caller = call
@@ -134,7 +135,7 @@ class Tracing:
         try:
             self._run(span, method.handler, call, data)
         except AuthError as error:
-            # Other errors that a handler raises are found before the operation starts in etcd.
+            # Only auth errors are traced here: etcd detects the other errors before it starts the operation.
             if method.path != COMPACT:
                 if method.path.startswith(IDENTIFIED_BY_PROPOSAL):
                     _record_error(span, error)
@@ -143,7 +144,7 @@ class Tracing:
             raise
 
     def _trace_operation(self, call: Call, parent: Span, data: bytes) -> TracedCall | None:
-        """Return the call with the span of its operation, None for a method that has none."""
+        """Wrap the call with an operation span. Return None if the method has no such span."""
         start_span = partial(self.start_span, parent)
         if call.path == "/etcdserverpb.Lease/LeaseKeepAlive":
             return KeepAliveCall(call, parent, start_span)
@@ -155,18 +156,18 @@ class Tracing:
         try:
             attributes = attributes_of(data)
         except FAULTS:
-            return None  # the service raises it again
+            return None  # the service will raise the same error
         return TracedCall(call, start_span(name, attributes))
 
     def _run(self, span: Span, function: Callable[..., None], *arguments: Any) -> None:
-        """Call a function. What it proposes belongs to the span."""
+        """Call a function with `span` as the current span, so that its proposals are attributed to it."""
         previous, self._current = self._current, span
         try:
             function(*arguments)
         finally:
             self._current = previous
 
-    # Methods of the member.
+    # Wrappers for `MemberApi` methods.
 
     def _propose(self, propose: Callable[..., None], kind: str, data: bytes, done: Done, *info: Any) -> None:
         span = self._current
@@ -185,10 +186,10 @@ class Tracing:
                     _record_error(span, result.error)
             done(result)
 
-        if kind == "lease_grant":  # by now it has an id
+        if kind == "lease_grant":  # the lease ID has been assigned by now
             span.set_attribute("id", LeaseGrantRequest.FromString(data).ID)
         propose(kind, data, received, *info)
-        if not has_failed:  # a request that is refused was not sent
+        if not has_failed:  # a rejected request was never proposed
             span.add_event("Send raft proposal")
 
     def _hash_password(
@@ -199,7 +200,7 @@ class Tracing:
 
 
 class TracedRouter(Router):
-    """Starts a span for each call, also for those that are refused."""
+    """A router that starts a span for each sampled RPC, including rejected ones."""
 
     def __init__(self, member: MemberView, methods: Iterable[Method], tracing: Tracing) -> None:
         super().__init__(member, methods)
@@ -208,12 +209,12 @@ class TracedRouter(Router):
     def start(self, method: Method, call: Call, data: bytes = b"") -> None:
         """Trace the call and pass it to its method."""
         if self.clock is not None:
-            call.started_at = self.clock()  # only the transport's call is timed
+            call.started_at = self.clock()  # timing uses the original call, not the wrapper
         super().start(method, self._tracing.start_call(call), data)
 
 
 def _record_error(span: Span, error: Exception) -> None:
-    """Add the event that etcd adds, with the type and the text that the error has there."""
+    """Add an exception event to the span, with the same error type and message as in etcd."""
     kind = "context.deadlineExceededError" if isinstance(error, CallerDeadline) else "*errors.errorString"
     message = to_rpc_error(error).message
     if isinstance(error, AuthError):
@@ -229,7 +230,7 @@ def _server_address(call: Call) -> dict[str, str | int]:
 
 
 def _open_exporter(address: str) -> OTLPSpanExporter:
-    """Create the exporter. As in Go, `http_proxy` and `https_proxy` do not apply to this machine."""
+    """Create the exporter. As in Go, `http_proxy` and `https_proxy` are ignored for loopback addresses."""
     try:
         host = urlsplit(address if "://" in address else f"//{address}").hostname or "localhost"
     except ValueError:

@@ -1,8 +1,7 @@
-"""The v2 store as a part of a member's replicated data.
+"""Integrates the v2 store into a member's replicated state.
 
-In etcd, the members are keys of the v2 store, so each change of the membership increases the store's index by
-one or two. Here the members are stored elsewhere, but the index increases in the same way, because clients
-compare it.
+In etcd, members are keys in the v2 store, so each membership change increases the store's index by one or
+two. etcdpy stores the members elsewhere, but increases the index in the same way, because clients compare it.
 """
 
 from __future__ import annotations
@@ -27,13 +26,13 @@ if TYPE_CHECKING:
     from etcdpy.server.state import State
     from etcdpy.v2.store import Event
 
-# Interval in which the leader removes expired keys.
+# How often the leader removes expired keys.
 SYNC_S: Final = 0.5
 MEMBERS, REMOVED, VERSION = "/0/members", "/0/removed_members", "/0/version"
 
 
 class V2Result(Result):
-    """The event that a request has caused."""
+    """The result of a v2 request, with the event that it caused."""
 
     def __init__(self, event: Event | None) -> None:
         super().__init__()
@@ -41,14 +40,14 @@ class V2Result(Result):
 
 
 class V2Extension(Extension):
-    """The v2 store of a member. It also observes the membership, to increase the index."""
+    """A member's v2 store. It also observes membership changes, which increase the store's index."""
 
     def __init__(
         self, buckets: BucketWriter, membership: Membership, replaced: Extension | None = None
     ) -> None:
         super().__init__(buckets, membership)
         watchers = replaced.store.watchers if isinstance(replaced, V2Extension) else None
-        # The clock only determines the remaining TTL in responses.
+        # The clock is only used to compute the remaining TTL in responses.
         self.store: Store = Store(V2Bucket(buckets), time_ns, watchers)
         self._sync_at = 0.0
         membership.observer = self
@@ -74,7 +73,7 @@ class V2Extension(Extension):
     def import_snapshot(data: bytes, buckets: BucketWriter) -> None:
         import_dump(data, V2Bucket(buckets))
 
-    # Changes of the membership, as `MembershipObserver`.
+    # `MembershipObserver` callbacks.
 
     def configuration_changed(self, change: ConfChange) -> None:
         path = f"{MEMBERS}/{format_id(change.node_id)}"
@@ -96,7 +95,7 @@ class V2Extension(Extension):
 
 
 class V2Bucket:
-    """The backend's bucket of the v2 store."""
+    """The backend bucket that holds the v2 store."""
 
     def __init__(self, buckets: BucketWriter) -> None:
         self._buckets = buckets
@@ -112,7 +111,7 @@ class V2Bucket:
 
 
 def store_of(state: State) -> Store:
-    """Return the v2 store of a member's present state."""
+    """Return the v2 store of a member's current state."""
     assert isinstance(state.extension, V2Extension), state.extension
     return state.extension.store
 

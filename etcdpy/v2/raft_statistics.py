@@ -37,7 +37,7 @@ class Sender(Protocol):
 
 
 class Rate:
-    """Messages and bytes per second, computed from the last messages."""
+    """Messages and bytes per second, computed from the most recent messages."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -49,7 +49,7 @@ class Rate:
         self._recent.append((now, size_bytes))
 
     def fields(self, prefix: str, now: float) -> dict[str, object]:
-        """Return the JSON fields. Rates are missing if there were no recent messages."""
+        """Return the JSON fields. The rates are omitted if there were no recent messages."""
         fields: dict[str, object] = {f"{prefix}AppendRequestCnt": self.count}
         recent = self._recent
         if recent and now - recent[-1][0] <= RATE_SILENCE_S and recent[-1][0] > recent[0][0]:
@@ -111,7 +111,7 @@ class Statistics:
             self._received.add(self._member.clock(), _size_of(message))
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Send messages and measure how long that takes. Called instead of the sender's method."""
+        """Send messages through the wrapped sender and measure how long that takes."""
         appends = [message for message in messages if message.type is MessageType.APP]
         started = self._member.clock()
         self._sender.send(messages)

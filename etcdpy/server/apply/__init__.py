@@ -1,1 +1,1 @@
-"""Decode the requests in committed log entries, validate them, and apply them to the store."""
+"""Decodes the requests in committed log entries, validates them, and applies them to the store."""

@@ -1,7 +1,6 @@
-"""Alarms: problems of members that the cluster has agreed on, stored in the backend.
+"""Alarms: member problems that are replicated through Raft and stored in the backend.
 
-The key of an alarm in its bucket is the serialized `AlarmMember`; the value is empty (formats reference,
-section 3).
+In the alarm bucket, the key is the serialized `AlarmMember` and the value is empty.
 """
 
 from __future__ import annotations
@@ -19,15 +18,15 @@ CORRUPT: Final = AlarmType.CORRUPT
 
 
 def name_of(alarm: int) -> str:
-    """Return the name of an alarm type, or its number if this release does not know it.
+    """Return the name of an alarm type, or its number if the type is unknown to this release.
 
-    No client can raise an unknown alarm, but a snapshot may contain one.
+    Clients cannot raise an unknown alarm, but a snapshot may contain one.
     """
     return AlarmType.Name(alarm) if alarm in AlarmType.values() else str(alarm)
 
 
 class Alarms:
-    """The alarms of all members. `active` has their (alarm type, member id) pairs."""
+    """The alarms of all members. `active` is a set of (alarm type, member ID) pairs."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -45,7 +44,7 @@ class Alarms:
         return entry
 
     def deactivate(self, member_id: int, alarm: AlarmType) -> AlarmMember | None:
-        """Unset an alarm and return it, None if it was not set."""
+        """Clear an alarm and return it, or None if it was not set."""
         if (alarm, member_id) not in self.active:
             return None
         self.active.remove((alarm, member_id))
@@ -54,7 +53,7 @@ class Alarms:
         return entry
 
     def list(self, alarm: AlarmType = AlarmType.NONE) -> list[AlarmMember]:
-        """Return the alarms of one type, all for NONE."""
+        """Return the alarms of one type, or all alarms if the type is NONE."""
         return [
             AlarmMember(memberID=member_id, alarm=kind)
             for kind, member_id in sorted(self.active)

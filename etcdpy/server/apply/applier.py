@@ -1,8 +1,8 @@
 """Applies committed requests to the state of this member.
 
-Every member applies the same entries in the same order and must get the same state and the same results, so
-nothing here depends on a clock, on randomness or on the proposer. A refused request is applied as well: it
-changes nothing, and its result has an error (`Result.error`).
+Every member applies the same entries in the same order and must reach the same state and results, so nothing
+here may depend on a clock, on randomness or on the proposer. A rejected request also counts as applied: it
+changes nothing, and its result carries the error (`Result.error`).
 """
 
 from __future__ import annotations
@@ -46,18 +46,18 @@ if TYPE_CHECKING:
     from etcdpy.server.extension import Extension
     from etcdpy.server.proposals import Response
 
-# Since this cluster version, checkpoints of leases are stored regardless of the feature gates.
+# From this cluster version on, lease checkpoints are persisted regardless of the feature gates.
 _CHECKPOINTS_STORED_SINCE: Final = Version(3, 6)
 
 
 class Applier:
-    """Applies requests by kind: the name of their field in InternalRaftRequest.
+    """Dispatches and applies requests by kind, which is their field name in InternalRaftRequest.
 
     Attributes:
-        kinds: the table of all kinds of requests, by name.
-        is_busy: whether a request is not complete. Nothing else may write to the backend until it is.
+        kinds: all request kinds, by name.
+        is_busy: whether a request is partly applied. Nothing else may write to the backend meanwhile.
         kind_name: the kind of the latest request.
-        rows: the number of rows that the latest `apply` or `resume` has visited, if it could be many.
+        rows: the number of rows that the latest `apply` or `resume` visited. Not counted for cheap requests.
         touched: the kinds that were applied since the member last recorded their durations.
     """
 
@@ -95,7 +95,7 @@ class Applier:
         self.touched: list[RequestKind] = []
 
     def _request_kinds(self, auth: AuthStore, check: PermissionChecks) -> list[RequestKind]:
-        """Return the table of all kinds of requests, except those of an extension."""
+        """Return all request kinds except those handled by an extension."""
         admin = check.check_admin
         return [
             RequestKind("put", self._put, check.check_put, writes=True, needs_space=True),
@@ -131,14 +131,14 @@ class Applier:
     def apply(
         self, name: str, request: Any, info: AuthInfo, index: int, needs_response: bool, rows_max: int
     ) -> Result | None:
-        """Apply one request. Return None if it is not complete yet; `resume` continues it.
+        """Apply one request. Return None if it is only partly applied; call `resume` to continue it.
 
         Args:
             name: the kind of the request.
-            info: the user of the entry.
+            info: the user who made the request.
             index: the index of the entry.
-            needs_response: whether the response is used. If not, data that only it needs is not read.
-            rows_max: the request may be interrupted after so many rows.
+            needs_response: whether the response is used. If not, reads that only fill it are skipped.
+            rows_max: the number of rows after which the request may pause.
 
         Raises:
             BackendCorrupt: a record that the request reads is missing.
@@ -157,8 +157,8 @@ class Applier:
             self._fits = quota.fits_any_request or not kind.needs_space or quota.fits(request)
             self._needs_response = needs_response and self._fits
             response = kind.apply(request)
-        except CorruptStore as damage:  # not `error`: compiled, a name has only one type
-            # If this member refused the request, it would lack a write that the other members make.
+        except CorruptStore as damage:  # not named `error`: in compiled code, a variable has only one type
+            # This is fatal: by rejecting the request, this member would miss a write that its peers apply.
             raise damaged(self._store.backend.path, str(damage)) from damage
         except (ServerError, MvccError, LeaseError, AuthError) as error:
             return self._finish(kind, None, error)
@@ -170,7 +170,7 @@ class Applier:
         return self._write is not None and self._write.needs_flush
 
     def resume(self, rows_max: int) -> Result | None:
-        """Continue the request that is not complete, like `apply`."""
+        """Continue the partly applied request. Returns the same as `apply`."""
         write = self._write
         assert write is not None, "no request is being applied"
         try:
@@ -185,7 +185,7 @@ class Applier:
         return self._finish(self.kinds[self.kind_name], response, None)
 
     def _finish(self, kind: RequestKind, response: Response | None, error: Exception | None) -> Result:
-        """Count a request that is complete, and return its result."""
+        """Update the counters for a finished request and return its result."""
         if self._auth.visited:
             self.rows += self._auth.visited
             self._auth.visited = 0
@@ -195,13 +195,13 @@ class Applier:
         if error is None:
             if self._fits:
                 return Result(response, None, self._store.revision)
-            error = NoSpace()  # It has been applied nevertheless, as on members with more space.
-        if not isinstance(error, Compacted):  # which etcd counts as a success
+            error = NoSpace()  # The request was still applied, as it is on members with more space.
+        if not isinstance(error, Compacted):  # etcd counts Compacted as a success
             kind.failed += 1
         return Result(None, error, self._store.revision)
 
     def check_allowed(self, kind: RequestKind, request: Any, info: AuthInfo) -> None:
-        """Raise an error if an alarm stops the request, or if the user lacks a permission."""
+        """Raise an error if an alarm blocks the request or the user lacks a permission."""
         if kind.writes and self._alarms.is_active(CORRUPT):
             raise Corrupt
         if kind.needs_space and self._alarms.is_active(NOSPACE) and (kind.name != "txn" or _has_put(request)):
@@ -246,7 +246,7 @@ class Applier:
     def _end(self, txn: WriteTxn) -> None:
         """End the write transaction of one entry and publish its events.
 
-        A refused request raises before it has written anything, so ending its transaction changes nothing.
+        A rejected request raises before it writes anything, so ending its transaction changes nothing.
         """
         events = txn.end()
         if events:
@@ -254,7 +254,7 @@ class Applier:
 
     def _compaction(self, request: pb.CompactionRequest) -> Message:
         self._store.compact(request.revision)
-        # etcd reads a key here and counts that.
+        # etcd reads a key at this point, so count one range to keep the metric the same.
         self._store.metrics.ranges += 1
         return pb.CompactionResponse()
 
@@ -303,7 +303,7 @@ class Applier:
 
 
 def _has_put(request: pb.TxnRequest | SimpleTxn) -> bool:
-    """Whether any branch of a Txn or of a nested one puts a key."""
+    """Whether any branch of a Txn, including nested Txns, contains a put."""
     if isinstance(request, SimpleTxn):
         return isinstance(request.success, SimplePut) or isinstance(request.failure, SimplePut)
     return any(

@@ -1,9 +1,9 @@
 """Evaluates the compares of a Txn.
 
-A compare over a range must hold for every key in it. A Txn may have many of them over the same hundred
-thousand keys, so `RangeCompares` evaluates them together: each key is read once, and compares are checked
-against the lowest, the highest and the set of all values in a page of keys (all versions are above 3 if the
-lowest one is). A compare that has failed is not evaluated further, and reading stops when none is left.
+A range compare must hold for every key in its range. A Txn may have many range compares over the same hundred
+thousand keys, so `RangeCompares` evaluates them together. Each key is read once. Each compare is checked
+against a summary of a page of keys: the minimum, the maximum and the set of values. For example, all versions
+are above 3 if the minimum is. A failed compare is dropped, and reading stops when none are left.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from etcdpy.server.apply.ranges import RangeSource
     from etcdpy.server.apply.steps import Steps
 
-# Enum members are looked up once here, because a look-up costs as much as a comparison.
+# Enum members are looked up once here, because a lookup costs as much as a comparison.
 TARGET_VERSION: Final[int] = Compare.VERSION
 TARGET_CREATE: Final[int] = Compare.CREATE
 TARGET_MOD: Final[int] = Compare.MOD
@@ -33,14 +33,14 @@ _LESS: Final[int] = Compare.LESS
 _NOT_EQUAL: Final[int] = Compare.NOT_EQUAL
 _OPEN_END: Final = b"\0"
 
-# Each compare checks each page, so a page has fewer keys than a step has rows.
+# Pages are smaller than a step's row limit, because every compare is checked against every page.
 _PAGE_KEYS: Final = 256
 
 _MISSING: Final = KeyValue()
 
 
 class KeyNumbers(Protocol):
-    """The numbers of a key that a compare may have as its target."""
+    """The numeric fields of a key that a compare can target."""
 
     @property
     def create_revision(self) -> int: ...
@@ -59,14 +59,14 @@ class KeyReader(Protocol):
     """Reads single keys for compares: a store or an open transaction."""
 
     def current(self, key: bytes, /) -> KeyNumbers | None:
-        """Return the numbers of a live key, None if there is none."""
+        """Return the numeric fields of a key, or None if the key does not exist."""
 
     def get(self, key: bytes, /) -> bytes | None:
-        """Return the serialized KeyValue of a live key, None if there is none."""
+        """Return the serialized KeyValue of a key, or None if the key does not exist."""
 
 
 def comparison_holds(result: int, order: int) -> bool:
-    """Whether a compare holds. `order` is negative if the key's value is less than the compared one."""
+    """Whether a compare holds. `order` is negative if the key's value is less than the operand."""
     if result == _EQUAL:
         return order == 0
     if result == _NOT_EQUAL:
@@ -77,7 +77,7 @@ def comparison_holds(result: int, order: int) -> bool:
 
 
 def key_compare_holds(reader: KeyReader, compare: Compare) -> bool:
-    """Whether a compare of one key holds."""
+    """Whether a single-key compare holds."""
     if compare.target != TARGET_VALUE:
         return _number_compare_holds(compare, reader.current(compare.key))
     kv = reader.get(compare.key)
@@ -89,13 +89,13 @@ def key_compare_holds(reader: KeyReader, compare: Compare) -> bool:
 
 def _number_compare_holds(compare: Compare, numbers: KeyNumbers | None) -> bool:
     operand = _OPERANDS.get(compare.target, _zero)
-    # A union member that does not belong to the target reads as its default, as in etcd.
+    # As in etcd, the operand is 0 if the compare sets a oneof field that does not match its target.
     order = operand(_MISSING if numbers is None else numbers) - operand(compare)
     return comparison_holds(compare.result, order)
 
 
 class RangeCompares:
-    """All compares over ranges in a Txn, and their results."""
+    """Evaluates all range compares of a Txn together and stores their results."""
 
     def __init__(self, compares: Iterable[Compare]) -> None:
         self._compares = {compare.SerializeToString(): _RangeCompare(compare) for compare in compares}
@@ -103,11 +103,11 @@ class RangeCompares:
 
     @property
     def has_failed(self) -> bool:
-        """Whether one of them does not hold."""
+        """Whether any compare has failed."""
         return bool(self._failed)
 
     def holds(self, compare: Compare) -> bool:
-        """Whether a compare holds; known after all steps."""
+        """Whether a compare holds. Valid only after `steps` has finished."""
         return compare.SerializeToString() not in self._failed
 
     def steps(self, source: RangeSource) -> Steps[None]:
@@ -129,7 +129,7 @@ class RangeCompares:
                         self._failed |= failed
                         for name in failed:
                             del remaining[name]
-                        # Values may be large, so a page of them that is not the last one ends the step.
+                        # Values may be large, so end the step after each page of values except the last.
                         is_full = with_values and not reader.at_end
                         yield reader.rows_max if is_full else max(reader.rows, len(rows))
                 finally:
@@ -140,11 +140,11 @@ class RangeCompares:
 
 
 class _RangeCompare:
-    """The fields of a Compare over a range. `has_keys`: whether a key was found in the range."""
+    """The fields of a range compare. `has_keys` records whether any key was found in the range."""
 
     def __init__(self, compare: Compare) -> None:
         self.start = compare.key
-        # An end at or before the key makes an empty range.
+        # The range is empty if its end is at or before its start.
         self.end = None if compare.range_end == _OPEN_END else max(compare.key, compare.range_end)
         self.target = compare.target
         self.result = compare.result
@@ -166,7 +166,7 @@ _NAMES: Final = {
     TARGET_LEASE: "lease",
     TARGET_VALUE: "value",
 }
-# A Compare and a key have the same names for them.
+# Getters by compare target. They work on both a Compare and a KeyValue, whose field names match.
 _OPERANDS: Final[dict[int, Callable[[Any], Any]]] = {
     target: attrgetter(name) for target, name in _NAMES.items()
 }
@@ -175,7 +175,7 @@ _OPERANDS: Final[dict[int, Callable[[Any], Any]]] = {
 def _joined_ranges(
     compares: dict[bytes, _RangeCompare],
 ) -> list[tuple[bytes, bytes | None, dict[bytes, _RangeCompare]]]:
-    """Join overlapping ranges, so that no key is read twice. Return start, end and compares of each."""
+    """Merge overlapping ranges so that no key is read twice. Return (start, end, compares) tuples."""
     joined: list[tuple[bytes, bytes | None, dict[bytes, _RangeCompare]]] = []
     for name, one in sorted(compares.items(), key=lambda item: item[1].start):
         if joined and (joined[-1][1] is None or one.start < joined[-1][1]):
@@ -193,7 +193,7 @@ def _decode_kvs(kvs: list[bytes]) -> list[tuple[bytes, KeyValue]]:
 
 
 class _Page:
-    """A page of keys with the lowest, the highest and the set of all values of parts of it."""
+    """A page of keys that caches the minimum, maximum and set of values for each slice that is checked."""
 
     def __init__(self, rows: Sequence[tuple[bytes, object]]) -> None:
         self._keys = [key for key, _ in rows]

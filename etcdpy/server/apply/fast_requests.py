@@ -1,20 +1,20 @@
 """Fast path for the most frequent writes: decodes and applies them without protobuf messages.
 
-A protobuf message costs a call for each field that is read, some forty for a Txn that guards one write. The
-fast path covers
+Reading a protobuf field costs one function call, which adds up to about forty for a Txn that guards one
+write. The fast path covers:
 
-- a Put that sets a key, a value and perhaps a lease,
-- a DeleteRange of one key, without its previous value,
-- a Txn with up to `COMPARES_MAX` compares of single keys, and on each branch at most one such write or a read
-  of one key.
+- a Put with a key, a value and optionally a lease,
+- a DeleteRange of one key that does not request the previous value,
+- a Txn with up to `COMPARES_MAX` single-key compares, and at most one such write or single-key read per
+  branch.
 
-The decoders return None for all other requests, malformed ones included. The general path, which has to give
-the same results, is the message's own decoder, then `request_checks`, then `server.apply.txn`;
-`tests/server/test_fast_requests.py` and `test_fast_applying.py` compare the two with generated requests.
+The decoders return None for all other requests, including malformed ones. Those take the general path: the
+protobuf decoder, then `request_checks`, then `server.apply.txn`. Both paths must give the same results;
+`tests/server/test_fast_requests.py` and `test_fast_applying.py` compare them on generated requests.
 
-They accept only the canonical form (`rpc.grpc.request_decoding`), so the bytes of a client that they accept
-may be copied into the log. Usual encoders write that form: fields in ascending order, varints as short as
-possible, and no field that is zero or empty, except for the members of a oneof.
+The decoders accept only the canonical encoding (`rpc.grpc.request_decoding`), so accepted client bytes can be
+copied into the log unchanged. Common encoders produce that encoding: fields in ascending order, minimal
+varints, and no zero or empty fields except in a oneof.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ COMPARES_MAX: Final = 8
 
 _RESULT_MAX: Final[int] = Compare.NOT_EQUAL
 
-# Tags of fields: number << 3 | wire type, which is 0 for a varint and 2 for bytes.
+# Protobuf field tags: number << 3 | wire type (0 for a varint, 2 for bytes).
 _BYTES_1: Final = 0x0A
 _BYTES_2: Final = 0x12
 _BYTES_3: Final = 0x1A
@@ -50,7 +50,7 @@ _VARINT_1: Final = 0x08
 _VARINT_2: Final = 0x10
 _VARINT_3: Final = 0x18
 _COMPARE_VALUE: Final = 7 << 3 | 2
-# The other members of Compare.target_union: version 4, create_revision 5, mod_revision 6, lease 8.
+# The numeric fields of Compare.target_union: version = 4, create_revision = 5, mod_revision = 6, lease = 8.
 _COMPARE_NUMBERS: Final = {
     4 << 3: TARGET_VERSION,
     5 << 3: TARGET_CREATE,
@@ -64,7 +64,7 @@ _ONE_DELETED: Final = b"\x10\x01"  # DeleteRangeResponse.deleted = 2
 
 
 class SimplePut:
-    """A PutRequest that sets a key, a value and perhaps a lease (0: none)."""
+    """A PutRequest with only a key, a value and a lease (0 for no lease)."""
 
     __slots__ = ("key", "lease", "value")
 
@@ -83,12 +83,12 @@ class SimpleDelete:
         self.key = key
 
 
-# An operation of a Txn: a write, or the key to read.
+# A Txn operation: a write, or the key to read.
 SimpleOperation = SimplePut | SimpleDelete | bytes
 
 
 class SimpleCompare:
-    """A Compare of one key with `value` if the target is the value, otherwise with `number`."""
+    """A single-key Compare. The operand is `value` if the target is VALUE, and `number` otherwise."""
 
     __slots__ = ("key", "number", "result", "target", "value")
 
@@ -101,7 +101,7 @@ class SimpleCompare:
 
 
 class SimpleTxn:
-    """A TxnRequest whose branches have at most one operation each. At least one of them is a write."""
+    """A TxnRequest with at most one operation per branch and at least one write."""
 
     __slots__ = ("compares", "failure", "success")
 
@@ -117,7 +117,7 @@ class SimpleTxn:
 
 
 class EncodedResponse:
-    """A response that was encoded without a message object, which would cost more than everything else."""
+    """A pre-encoded response. Building a protobuf message would cost more than applying the request."""
 
     __slots__ = ("_data",)
 
@@ -147,14 +147,14 @@ def fast_decode_put(data: bytes) -> SimplePut | None:
             position += 2
             if number > 127:
                 number, position = decode_varint(data, position - 1)
-            # A varint that ends with a zero byte is zero, or longer than necessary.
+            # A varint whose last byte is 0 is either zero or not minimal, so it is not canonical.
             if tag <= last_tag or not data[position - 1]:
                 return None
             last_tag = tag
             if tag == _VARINT_3:
                 lease = number
                 continue
-            # The number is the length of the key or the value.
+            # For the key and value fields, `number` is the length.
             start, position = position, position + number
             if number < 0 or position > end:
                 return None
@@ -199,7 +199,7 @@ def fast_decode_txn(data: bytes) -> SimpleTxn | None:
     except (ValueError, IndexError):
         return None
     if (success is None or isinstance(success, bytes)) and (failure is None or isinstance(failure, bytes)):
-        return None  # A Txn that only reads is not written to the log.
+        return None  # A read-only Txn is not written to the log.
     return SimpleTxn(compares, success, failure)
 
 
@@ -225,13 +225,13 @@ def _decode_operation(data: bytes, start: int, end: int) -> SimpleOperation:
 
 
 def _decode_only_key(data: bytes, start: int, end: int) -> bytes:
-    """Return the key of a RangeRequest or DeleteRangeRequest, b"" if it has none or also other fields."""
+    """Return the key of a RangeRequest or DeleteRangeRequest, or b"" unless the key is its only field."""
     key_start, key_end = _shortest_bounds(data, start + 1, end)
     return data[key_start:end] if data[start] == _BYTES_1 and key_end == end else b""
 
 
 def _decode_compare(data: bytes, start: int, end: int) -> SimpleCompare:
-    """Decode a Compare of one key. Encoders leave out a result and a target of 0."""
+    """Decode a single-key Compare. Encoders omit the result and the target if they are 0."""
     position, result, target = start, 0, 0
     if position < end and data[position] == _VARINT_1 and 0 < data[position + 1] <= _RESULT_MAX:
         result, position = data[position + 1], position + 2
@@ -252,7 +252,7 @@ def _decode_compare(data: bytes, start: int, end: int) -> SimpleCompare:
 
 
 def _shortest_bounds(data: bytes, offset: int, end: int) -> tuple[int, int]:
-    """Return start and end of a field's content. Its length is encoded at `offset`."""
+    """Return the start and end offsets of a field's content, whose length is encoded at `offset`."""
     size, start = _decode_shortest(data, offset)
     if not 0 <= size <= end - start:
         raise _NotSimple
@@ -260,7 +260,7 @@ def _shortest_bounds(data: bytes, offset: int, end: int) -> tuple[int, int]:
 
 
 def _decode_shortest(data: bytes, offset: int) -> tuple[int, int]:
-    """Return the int64 at `offset` and the offset after it. Its varint must be as short as possible."""
+    """Return the int64 at `offset` and the offset after it. The varint must be minimally encoded."""
     if data[offset] < 128:
         return data[offset], offset + 1
     number, offset = decode_varint(data, offset)
@@ -273,7 +273,7 @@ def fast_apply_put(txn: WriteTxn, lessor: Lessor, put: SimplePut) -> EncodedResp
     """Execute a Put.
 
     Raises:
-        LeaseNotFound: before anything has been written.
+        LeaseNotFound: the lease does not exist. Nothing has been written.
     """
     if put.lease and lessor.lookup(put.lease) is None:
         raise LeaseNotFound(put.lease)
@@ -295,10 +295,10 @@ def fast_apply_delete(txn: WriteTxn, lessor: Lessor, delete: SimpleDelete) -> En
 def fast_apply_txn(
     txn: WriteTxn, lessor: Lessor, request: SimpleTxn, needs_response: bool = True
 ) -> EncodedResponse:
-    """Execute a Txn. Unless `needs_response`, it only compares and writes, and its response is empty.
+    """Execute a Txn. If `needs_response` is false, skip its reads and return an empty response.
 
     Raises:
-        LeaseNotFound: before anything has been written.
+        LeaseNotFound: the lease does not exist. Nothing has been written.
     """
     succeeded = True
     for compare in request.compares:

@@ -11,10 +11,11 @@ from etcdpy.server.apply.ranges import Reader
 
 @dataclass(frozen=True, slots=True)
 class OpenRange:
-    """A range that has not been read to its end.
+    """A range that has only been partly read.
 
     Attributes:
-        revision: that of the response's header; in a Txn, the store's revision at the range's place.
+        revision: the revision for the response header. In a Txn, this is the store revision at the point
+            where the range operation runs.
         kvs: the key-values that the reader has returned so far.
     """
 
@@ -27,8 +28,8 @@ class LargeTxnResponse:
     """A TxnResponse whose largest ranges are read after the Txn was applied. Close it after use.
 
     Attributes:
-        response: has empty operations in place of these ranges.
-        ranges: in the order of the empty operations.
+        response: the response, with empty placeholder operations for the unread ranges.
+        ranges: the unread ranges, in the order of their placeholders.
     """
 
     def __init__(self, response: TxnResponse, ranges: list[OpenRange]) -> None:
@@ -36,7 +37,7 @@ class LargeTxnResponse:
         self.ranges = ranges
 
     def close(self) -> None:
-        """Stop reading, so that compactions can continue."""
+        """Close the range readers, so that compactions can continue."""
         for one in self.ranges:
             one.reader.close()
 

@@ -1,8 +1,8 @@
-"""Decoder for requests that members of etcd accept and protobuf refuses.
+"""Decoder for requests that Go etcd members accept but the Python protobuf library rejects.
 
-Go members of etcd 3.5 and 3.6 do not check that strings are UTF-8, and only `--max-txn-ops` limits how deep
-Txns are nested, where protobuf stops after 100 messages. Once such a request is committed, every member has
-to apply it. The decoder is not recursive, so no depth can exhaust the stack.
+etcd 3.5 and 3.6 do not check that strings are UTF-8. They also limit the nesting depth of Txns only by
+`--max-txn-ops`, whereas protobuf stops at 100 levels. Once such a request is committed, every member has to
+apply it. The decoder is not recursive, so deep nesting cannot exhaust the stack.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ if TYPE_CHECKING:
 
 # Wire types.
 _VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
-# These two contain each other. Protobuf would parse the rest of the request again for each level.
+# Mutually recursive message types. Trying protobuf on them would reparse the rest of the request per level.
 _NESTING: Final = (TxnRequest, RequestOp)
 
 
 class LenientMessage:
-    """A decoded message that can be read like protobuf's own.
+    """A decoded message with the same read interface as a protobuf message.
 
-    Strings that are not UTF-8 are decoded as in `proto.names`. Messages inside are protobuf's own where it
-    accepts them.
+    Strings that are not UTF-8 are decoded as in `proto.names`. Submessages are real protobuf messages
+    whenever protobuf can parse them.
     """
 
     def __init__(self, message_type: type[Message]) -> None:
@@ -49,11 +49,11 @@ class LenientMessage:
         return field.default_value if field.message_type is None else GetMessageClass(field.message_type)()
 
     def HasField(self, name: str) -> bool:  # noqa: N802  # as in protobuf
-        """Whether a message field or a member of a oneof is set."""
+        """Whether a message field or a oneof field is set."""
         return name in self._values
 
     def WhichOneof(self, name: str) -> str | None:  # noqa: N802  # as in protobuf
-        """Name of the member that is set, None if there is none."""
+        """Return the name of the oneof field that is set, or None."""
         members = self.DESCRIPTOR.oneofs_by_name[name].fields
         return next((field.name for field in members if field.name in self._values), None)
 
@@ -75,13 +75,13 @@ def decode_lenient(message_type: type[Message], data: bytes) -> LenientMessage:
 
 
 class _Fields:
-    """Reads the fields of one message, data[at:end]. `children` are the messages in it still to be read."""
+    """Reads the fields of the message in data[at:end]. `children` lists submessages still to be read."""
 
     def __init__(self, message: LenientMessage, data: bytes, at: int, end: int) -> None:
         self._message = message
         self._data = data
         self.children: list[tuple[LenientMessage, bytes, int, int]] = []
-        # Singular messages by field name. One that occurs twice is decoded from both parts joined.
+        # Byte ranges of singular submessages, by field name. Multiple occurrences are concatenated.
         self._parts: dict[str, list[tuple[int, int]]] = {}
         while at < end:
             at = self._read_field(at, end)
@@ -133,7 +133,7 @@ class _Fields:
             self._message._values[field.name] = value
 
     def _clear_others(self, field: FieldDescriptor) -> None:
-        """Clear the other members of the oneof that `field` belongs to: the last one counts."""
+        """Clear the other fields in the oneof of `field`, so that the last one set wins."""
         if field.containing_oneof is not None:
             for other in field.containing_oneof.fields:
                 if other is not field:
@@ -146,7 +146,7 @@ class _Fields:
             try:
                 return message_type.FromString(data[start:end])
             except DecodeError:
-                pass  # it has a string that is not UTF-8, or is malformed, which the caller finds out
+                pass  # invalid UTF-8 or malformed; the lenient pass raises if it is malformed
         child = LenientMessage(message_type)
         self.children.append((child, data, start, end))
         return child
@@ -156,7 +156,7 @@ _NOT_NUMBERS: Final = (FieldDescriptor.CPPTYPE_STRING, FieldDescriptor.CPPTYPE_M
 
 
 def _convert_number(field: Any, number: int) -> int | bool:
-    """Turn an int64 into the field's own type."""
+    """Convert a decoded int64 to the field's declared type."""
     if field.cpp_type == FieldDescriptor.CPPTYPE_BOOL:
         return number != 0
     if field.cpp_type == FieldDescriptor.CPPTYPE_UINT64:

@@ -1,9 +1,11 @@
-"""Decodes log entries in the format of the v2 API, which members up to 3.5 also use for their attributes.
+"""Decodes log entries in the v2 API format, which etcd up to 3.5 also uses for member attributes.
 
 Such an entry is a bare `etcdserverpb.Request`. Its second field distinguishes it from an
-`InternalRaftRequest`: a method (`PUT`) instead of a message, although some methods could be decoded as one.
-Requests about member attributes and the cluster version are converted to the equivalent request of the v3 API
-(peer protocol reference, section 12.2). All others belong to the extension (`server.extension`).
+`InternalRaftRequest`: it holds a method name (`PUT`) instead of a message, although some method names also
+parse as a message.
+
+Requests that set member attributes or the cluster version are converted to the equivalent v3 request. All
+others are handled by the extension (`server.extension`).
 """
 
 from __future__ import annotations
@@ -21,16 +23,16 @@ if TYPE_CHECKING:
 
 
 METHODS = frozenset({"PUT", "POST", "DELETE", "QGET", "SYNC", "GET"})
-# The kind of requests that the extension applies. InternalRaftRequest has a field of this name for them, too.
+# The request kind that the extension applies. It is also the name of the field in InternalRaftRequest.
 EXTENSION = "v2"
 MEMBERSHIP = "/0"
 _ID_TAG = 0x08
 
 
 def parse(data: bytes) -> Request | None:
-    """Decode the data of an entry, None if it has another format."""
+    """Decode an entry's data as a v2 request. Return None if it has another format."""
     if not data or data[0] != _ID_TAG:
-        return None  # Requests of the v3 API do not use this field.
+        return None  # v3 requests do not use this field.
     try:
         request = Request.FromString(data)
     except DecodeError:
@@ -38,13 +40,13 @@ def parse(data: bytes) -> Request | None:
     if request.Method not in METHODS:
         return None
     for field, value in request.ListFields():
-        if isinstance(value, bytes):  # Text that is not UTF-8 is stored as in etcd's snapshots.
+        if isinstance(value, bytes):  # Replace invalid UTF-8, as etcd does in its snapshots.
             setattr(request, field.name, value.decode("utf-8", "replace"))
     return request
 
 
 def convert(request: Request) -> tuple[str, Message] | None:
-    """Return kind and request for the applier, None for a request without effect."""
+    """Return (kind, request) for the applier, or None if the request has no effect."""
     if not request.Path.startswith(MEMBERSHIP):
         return EXTENSION, request
     try:

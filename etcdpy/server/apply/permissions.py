@@ -1,9 +1,9 @@
-"""Checks the permissions of a request's user when the request is applied.
+"""Checks the user's permissions when a request is applied.
 
-The member that proposed the request had not applied all earlier entries, so its own check is not final. The
-entry has the user and the auth revision at which the user was authenticated, and every member comes to the
-same result here. Requests that only one member handles, and checks that etcd does not make at this point, are
-checked at the client port.
+The check on the proposing member is not final, because that member may not have applied all earlier entries.
+The entry carries the user and the auth revision at which the user was authenticated, so every member reaches
+the same result here. Requests that are handled locally, and permissions that etcd does not check at apply
+time, are checked at the client port instead.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ if TYPE_CHECKING:
     from etcdpy.proto import rpc_pb2 as pb
     from etcdpy.server.apply.fast_requests import SimpleOperation
 
-# The keys of a larger lease are read in pages of this size.
+# Page size for reading the keys of a lease. Leases with at most this many keys are checked without paging.
 LEASE_PAGE_KEYS: Final = 8
 
 
 class PermissionChecks:
-    """Permission checks for each kind of request (see `Applier`). Call them only while auth is enabled.
+    """Permission checks for each request kind (see `Applier`). Call them only while auth is enabled.
 
-    They raise AuthError; `AuthStore.check_read` and `check_admin` describe which.
+    The checks raise AuthError; see `AuthStore.check_read` and `AuthStore.check_admin` for the subtypes.
     """
 
     def __init__(self, auth: AuthStore, lessor: Lessor, store: Store) -> None:
@@ -41,7 +41,7 @@ class PermissionChecks:
     def check_txn(self, info: AuthInfo, request: pb.TxnRequest | SimpleTxn) -> None:
         """Check both branches and all nested Txns.
 
-        The branch that is not taken counts as well, because the response shows the result of the compares.
+        The branch that is not taken is checked too, because the response reveals the result of the compares.
         """
         if isinstance(request, SimpleTxn):
             readable = None
@@ -61,7 +61,7 @@ class PermissionChecks:
             self._check_operations(info, txn.failure, checked_leases)
 
     def _check_simple(self, info: AuthInfo, operation: SimpleOperation) -> None:
-        """Check a write of the fast path, or the key that it reads."""
+        """Check a fast-path operation: a write, or the key to read."""
         if isinstance(operation, SimplePut):
             self._auth.check_write(info, operation.key)
             if operation.lease:
@@ -72,7 +72,7 @@ class PermissionChecks:
             self._auth.check_read(info, operation)
 
     def check_lease(self, info: AuthInfo, lease_id: int) -> None:
-        """Check that the user may write all keys of a lease, which deletes them when it ends."""
+        """Check that the user may write all keys attached to a lease, since revoking it deletes them."""
         if not self._auth.is_admin(info):
             self._check_attached(info, lease_id, writes=True)
 
@@ -83,9 +83,10 @@ class PermissionChecks:
                 self._check_attached(info, lease_id, writes=False)
 
     def _check_attached(self, info: AuthInfo, lease_id: int, *, writes: bool) -> None:
-        """Check all keys of a lease. The cost grows with the permissions that they need, not with the keys.
+        """Check that the user may access all keys attached to a lease.
 
-        The store has the keys in order, so those inside a permitted range are skipped.
+        The store returns the keys in order, so keys inside an already permitted range are skipped. The cost
+        therefore grows with the number of permissions involved, not with the number of keys.
         """
         auth, lessor = self._auth, self._lessor
         if lessor.lookup(lease_id) is None:
@@ -109,11 +110,11 @@ class PermissionChecks:
                 start = max(start, end)
 
     def check_admin(self, info: AuthInfo, request: Any) -> None:
-        """Check that the user has the role root."""
+        """Check that the user has the root role."""
         self._auth.check_admin(info)
 
     def check_put(self, info: AuthInfo, request: pb.PutRequest | SimplePut) -> None:
-        """Check the key, the previous value if it is requested, and the lease."""
+        """Check permissions for the key, the lease, and the previous value if it is requested."""
         if isinstance(request, SimplePut):
             self._check_simple(info, request)
         else:
@@ -129,7 +130,7 @@ class PermissionChecks:
             self._auth.check_read(info, request.key)
 
     def check_delete(self, info: AuthInfo, request: pb.DeleteRangeRequest | SimpleDelete) -> None:
-        """Check the range, and the previous values if they are requested."""
+        """Check permissions for the range, and for the previous values if they are requested."""
         if isinstance(request, SimpleDelete):
             self._check_simple(info, request)
             return
@@ -150,14 +151,14 @@ class PermissionChecks:
                 case "request_delete_range":
                     self.check_delete(info, operation.request_delete_range)
                 case _:
-                    pass  # `check_txn` checks nested Txns; empty operations are refused before.
+                    pass  # `check_txn` handles nested Txns; empty operations were rejected earlier.
 
     def check_revoke(self, info: AuthInfo, request: pb.LeaseRevokeRequest) -> None:
-        """Check the keys that the lease deletes."""
+        """Check that the user may delete the keys attached to the lease."""
         self.check_lease(info, request.ID)
 
     def check_user_get(self, info: AuthInfo, request: pb.AuthUserGetRequest) -> None:
-        """Check that the user has the role root, or is the user in the request."""
+        """Check that the user has the root role or is the requested user."""
         try:
             self._auth.check_admin(info)
         except AuthError:
@@ -165,7 +166,7 @@ class PermissionChecks:
                 raise
 
     def check_role_get(self, info: AuthInfo, request: pb.AuthRoleGetRequest) -> None:
-        """Check that the user has the role root, or the role in the request."""
+        """Check that the user has the root role or the requested role."""
         try:
             self._auth.check_admin(info)
         except AuthError:

@@ -1,7 +1,7 @@
-"""The space quota: estimates the size of requests and refuses those that do not fit.
+"""The space quota: estimates the size of requests and rejects those that do not fit.
 
-The estimates are etcd's (behaviour reference, section 10). They need not be exact, but equal on every
-release, because the NOSPACE alarm that one member raises stops the whole cluster.
+The estimates are the same as etcd's. They need not be exact, but they must be the same in every release,
+because a NOSPACE alarm from one member stops writes in the whole cluster.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ if TYPE_CHECKING:
 KEY_OVERHEAD_BYTES: Final = 256
 LEASE_OVERHEAD_BYTES: Final = 64
 QUOTA_BYTES_DEFAULT: Final = 2 * 1024**3
-# No request is as large. While more is free, the size of a request is not estimated.
+# Upper bound on the size of any request. While more quota than this is free, sizes are not estimated.
 REQUEST_BYTES_MAX: Final = 512 * 1024**2
 
 
 class Quota:
-    """The quota of one backend, whose size `refresh` looks up a few times a second.
+    """The quota of one backend. `refresh` updates the cached backend size a few times per second.
 
     Attributes:
-        limit_bytes: negative for no quota. The constructor takes 0 for etcd's default of 2 GiB.
-        fits_any_request: whether so much is free that no request has to be checked.
+        limit_bytes: negative for no quota. Passing 0 to the constructor selects etcd's default of 2 GiB.
+        fits_any_request: whether there is enough free quota to skip the per-request check.
     """
 
     def __init__(self, limit_bytes: int, size_bytes: Callable[[], int]) -> None:
@@ -38,18 +38,18 @@ class Quota:
         self.refresh()
 
     def refresh(self) -> None:
-        """Look up the size of the backend."""
+        """Update the cached size of the backend."""
         self._size = self._size_bytes()
         self.fits_any_request = self.limit_bytes < 0 or self._size < self.limit_bytes - REQUEST_BYTES_MAX
 
     def fits(self, request: SizedRequest) -> bool:
-        """Whether a request fits. One that writes nothing always does."""
+        """Whether a request fits within the quota. A request that writes nothing always fits."""
         if self.fits_any_request:
             return True
         size = estimate_size(request)
         if size == 0 or self._size + size < self.limit_bytes:
             return True
-        # The size may be from before a defragmentation. Do not refuse requests or raise an alarm for that.
+        # The cached size may predate a defragmentation. Refresh it before rejecting and raising an alarm.
         self.refresh()
         return self._size + size < self.limit_bytes
 
@@ -61,7 +61,7 @@ def estimate_size(request: SizedRequest) -> int:
     if isinstance(request, SimpleTxn):
         sides = (request.success, request.failure)
         return max(estimate_size(side) if isinstance(side, SimplePut) else 0 for side in sides)
-    name = request.DESCRIPTOR.name  # a `LenientMessage` is no instance of its type
+    name = request.DESCRIPTOR.name  # `isinstance` would not match a `LenientMessage`
     if name == "PutRequest":
         return _put_size(cast("pb.PutRequest", request))
     if name == "TxnRequest":
@@ -74,8 +74,8 @@ def _put_size(request: pb.PutRequest) -> int:
 
 
 def _txn_size(request: pb.TxnRequest) -> int:
-    """Return the size of the larger branch, with its nested Txns. They may be deeper than Python's stack."""
-    # Each Txn has two places in `sizes`, one for each branch. `owners` has the place of the branch around it.
+    """Return the size of the larger branch, including nested Txns. Iterative, as nesting may be deep."""
+    # Each Txn has two slots in `sizes`, one per branch. `owners` holds the slot of its enclosing branch.
     txns, owners = [request], [0]
     sizes: list[int] = []
     while len(sizes) < 2 * len(txns):

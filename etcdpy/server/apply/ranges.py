@@ -1,4 +1,4 @@
-"""What the execution of a Txn needs of the store's range reader (`mvcc.range_reader`)."""
+"""The interface to the store's range reader (`mvcc.range_reader`) that Txn execution depends on."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ class Reader(Protocol):
 
     @property
     def count(self) -> int:
-        """The number of keys in the range, without filters and limit; known at the end."""
+        """The number of keys in the range, ignoring filters and the limit. Valid once `at_end` is true."""
 
     @property
     def has_more(self) -> bool:
-        """Whether the limit leaves out keys; known at the end."""
+        """Whether the limit cut off any keys. Valid once `at_end` is true."""
 
     @property
     def rows(self) -> int:
-        """The rows that the last step has visited."""
+        """The number of rows that the last step visited."""
 
     @property
     def rows_max(self) -> int:
-        """The rows after which a step ends."""
+        """The maximum number of rows per step."""
 
     @rows_max.setter
     def rows_max(self, rows: int) -> None: ...
@@ -45,23 +45,23 @@ class Reader(Protocol):
 
     @property
     def sorted_bytes(self) -> int:
-        """The memory for sorting or filtering, which grows with the result."""
+        """The bytes of memory used for sorting or filtering. This grows with the result."""
 
     def read(self, keys_max: int = 0, bytes_max: int = STEP_BYTES) -> list[bytes]:
-        """Do one step and return the next serialized key-values, which may be none before the end."""
+        """Run one step and return the next serialized key-values. An empty list does not mean the end."""
 
     def read_metas(self, keys_max: int = 0) -> Sequence[tuple[bytes, KeyNumbers]]:
-        """As `read` for a request with `keys_only`, but return keys with their numbers."""
+        """Like `read` for a `keys_only` request, but return each key with its numeric fields."""
 
     def rewind(self, keeps_order: bool = True) -> None:
-        """Start again at the first key, after the end."""
+        """Restart from the first key after reaching the end."""
 
     def close(self) -> None:
-        """Stop reading, so that compactions can continue."""
+        """Close the reader, so that compactions can continue."""
 
 
 class RangeSource(Protocol):
     """A store, or an open write transaction, which reads its own writes."""
 
     def open_range(self, request: RangeRequest, /) -> Reader:
-        """Start to read the present state, or the revision of the request."""
+        """Open a reader at the requested revision, or at the current state if the request has none."""

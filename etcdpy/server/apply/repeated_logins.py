@@ -1,8 +1,9 @@
-"""Writes each login to the log three times, so that members of etcd up to 3.5.2 accept its token.
+"""Writes each login to the log three times, so that etcd members up to 3.5.2 accept its token.
 
-A simple token is `word.index` (`auth.tokens`), and members of etcd accept the exact text only. The word is in
-the log entry of the login. Up to 3.5.2 the index is that of the entry; later releases use the index before.
-So the two groups know different tokens for one entry. Three consecutive entries with the same word help:
+A simple token has the form `word.index` (`auth.tokens`), and etcd members accept only an exact match. The
+word comes from the login's log entry. Up to 3.5.2, the index is the entry's own index; later releases use the
+previous index. The two groups therefore derive different tokens from one entry. Three consecutive entries
+with the same word make the tokens overlap:
 
 | entry | token up to 3.5.2 | token since 3.5.3 |
 |-------|-------------------|-------------------|
@@ -10,10 +11,10 @@ So the two groups know different tokens for one entry. Three consecutive entries
 | N     | word.N            | word.N-1          |
 | N + 1 | word.N+1          | word.N            |
 
-Only the entry in the middle has the request id for which the member that handles the login waits. That member
-returns `word.N` or `word.N-1`, and both groups know both tokens.
+Only the middle entry carries the request ID that the member handling the login waits for. That member returns
+`word.N` or `word.N-1`, and both groups accept both tokens.
 
-A leader of ours also repeats the logins that followers of etcd forward to it. A leader of etcd does not.
+An etcdpy leader also repeats the logins that Go followers forward to it. A Go leader does not.
 """
 
 from __future__ import annotations
@@ -23,12 +24,12 @@ from typing import Final
 from etcdpy.raft.messages import Entry, EntryType, Message
 from etcdpy.server.apply.requests import encode_request, split_request
 
-# An id for which no member waits.
+# A request ID that no member waits for.
 _NO_ID: Final = 0
 
 
 def repeat_login(data: bytes) -> list[bytes]:
-    """Return the data of the three entries for a login, and only `data` for any other request."""
+    """Return the data for three entries if `data` is a login, and `[data]` for any other request."""
     parts = split_request(data)
     if parts is None or parts[0] != "authenticate":
         return [data]
@@ -40,8 +41,8 @@ def repeat_login(data: bytes) -> list[bytes]:
 def repeat_forwarded_login(message: Message) -> Message:
     """Return a follower's PROP message with its login repeated.
 
-    Members of etcd forward each request alone. Several entries come from a member of ours, which has repeated
-    its logins itself.
+    Go members forward one request per message. A message with several entries comes from an etcdpy member,
+    which has already repeated its logins.
     """
     if len(message.entries) != 1 or message.entries[0].type is not EntryType.NORMAL:
         return message

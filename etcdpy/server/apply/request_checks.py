@@ -1,7 +1,7 @@
 """Validates KV requests before they are proposed.
 
-The checks depend on the request alone. They run in etcd's order, for the parts of a Txn recursively, because
-a client receives only the first error.
+The checks depend only on the request, and recurse into Txns. They run in the same order as in etcd, because a
+client receives only the first error.
 """
 
 from bisect import bisect_left, bisect_right
@@ -20,15 +20,15 @@ from etcdpy.server.errors import (
     ValueProvided,
 )
 
-# Levels of nested Txns, including the outermost. The response has one level of messages more than the
-# request, and protobuf for C++, Java and Python, which clients use, decodes at most 100 levels.
+# Maximum Txn nesting depth, including the outermost Txn. The protobuf libraries for C++, Java and Python
+# decode at most 100 message levels, and the response is one level deeper than the request.
 TXN_LEVELS_MAX: Final = 49
 SORT_ORDER_MAX: Final = 2  # RangeRequest.SortOrder.DESCEND
 SORT_TARGET_MAX: Final = 4  # RangeRequest.SortTarget.VALUE
 
 
 def check_range(request: rpc_pb2.RangeRequest) -> None:
-    """Raise EmptyKey or InvalidSortOption."""
+    """Validate a Range request. Raises EmptyKey or InvalidSortOption."""
     if not request.key:
         raise EmptyKey
     if not (0 <= request.sort_order <= SORT_ORDER_MAX and 0 <= request.sort_target <= SORT_TARGET_MAX):
@@ -36,7 +36,7 @@ def check_range(request: rpc_pb2.RangeRequest) -> None:
 
 
 def check_put(request: rpc_pb2.PutRequest) -> None:
-    """Raise EmptyKey, ValueProvided or LeaseProvided."""
+    """Validate a Put request. Raises EmptyKey, ValueProvided or LeaseProvided."""
     if not request.key:
         raise EmptyKey
     if request.ignore_value and request.value:
@@ -46,13 +46,13 @@ def check_put(request: rpc_pb2.PutRequest) -> None:
 
 
 def check_delete(request: rpc_pb2.DeleteRangeRequest) -> None:
-    """Raise EmptyKey."""
+    """Validate a DeleteRange request. Raises EmptyKey."""
     if not request.key:
         raise EmptyKey
 
 
 def check_txn(request: rpc_pb2.TxnRequest, operations_max: int) -> None:
-    """Raise the first error of the Txn or its operations: an InvalidRequest."""
+    """Validate a Txn and its operations. Raises an InvalidRequest for the first error."""
     if _check_operations(request, operations_max, 1):
         _collect_writes(request.success)
         _collect_writes(request.failure)
@@ -77,7 +77,7 @@ def is_txn_serializable(request: rpc_pb2.TxnRequest) -> bool:
 
 
 def _check_operations(request: rpc_pb2.TxnRequest, operations_max: int, level: int) -> bool:
-    """Check everything except duplicates. Return whether a branch has enough writes to contain any."""
+    """Check everything except duplicate keys. Return whether any branch could contain duplicates."""
     if level > TXN_LEVELS_MAX:
         raise TxnTooDeep
     success, failure = request.success, request.failure
@@ -95,7 +95,7 @@ def _check_operations(request: rpc_pb2.TxnRequest, operations_max: int, level: i
 
 
 def _check_operation(operation: rpc_pb2.RequestOp, operations_max: int, level: int) -> int:
-    """Check one operation. Return how many keys it may write, 2 for more than one."""
+    """Check one operation. Return 0 for a read, 1 for a write, and 2 for a nested Txn (many writes)."""
     kind = operation.WhichOneof("request")
     if kind == "request_range":
         check_range(operation.request_range)
@@ -113,10 +113,10 @@ def _check_operation(operation: rpc_pb2.RequestOp, operations_max: int, level: i
 
 
 class KeyIntervals:
-    """A set of keys, stored as disjoint, sorted half-open intervals, so that a look-up is one bisection.
+    """A set of keys, stored as disjoint, sorted half-open intervals, so that a lookup is one bisection.
 
-    A request of 1.5 MB can have some ten thousand nested deletes and as many puts. Comparing each pair would
-    block the server for seconds.
+    A 1.5 MB request can contain about ten thousand nested deletes and as many puts. Comparing every pair
+    would block the server for seconds.
     """
 
     def __init__(self) -> None:
@@ -148,9 +148,12 @@ class KeyIntervals:
 def _collect_writes(operations: Iterable[rpc_pb2.RequestOp]) -> tuple[set[bytes], KeyIntervals]:
     """Return the keys that a list of operations puts and deletes.
 
-    Two of etcd's rules: The deletes of a level are compared with all nested Txns, those of a nested Txn only
-    with the later nested ones and the puts of the level. And a delete up to the end of the key space is an
-    inverted interval here, so it conflicts with nothing; the order of the operations decides.
+    This follows two quirks of etcd:
+
+    - The deletes of a level are checked against all its nested Txns. The deletes of a nested Txn are only
+      checked against later nested Txns and the puts of the enclosing level.
+    - A delete up to the end of the key space counts as an inverted (empty) interval, so it conflicts with
+      nothing. The order of the operations then determines the result.
 
     Raises:
         DuplicateKey: a key is written twice.
@@ -175,7 +178,7 @@ def _collect_writes(operations: Iterable[rpc_pb2.RequestOp]) -> tuple[set[bytes]
 
 
 def _collect_nested(request: rpc_pb2.TxnRequest, puts: set[bytes], deletes: KeyIntervals) -> None:
-    """Add the writes of a nested Txn to those of its level. Its two branches may write the same keys."""
+    """Add a nested Txn's writes to the enclosing level. Its two branches may write the same keys."""
     success_puts, success_deletes = _collect_writes(request.success)
     failure_puts, failure_deletes = _collect_writes(request.failure)
     nested_puts = success_puts | failure_puts

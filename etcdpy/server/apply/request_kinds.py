@@ -1,7 +1,7 @@
 """`RequestKind`: how one kind of request is applied, checked and counted.
 
-The name of a kind is its field in InternalRaftRequest, which also decides the message type and the field
-number (`server.apply.requests`). Metrics use the same name. `Applier` has the table of all rows.
+A kind is named after its field in InternalRaftRequest, which also determines the message type and the field
+number (`server.apply.requests`). Metrics use the same name. `Applier` holds the table of all kinds.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ class RequestKind:
 
     Attributes:
         apply: changes the state and returns the response, or prepares a `SteppedWrite` and returns None.
-        check: raises AuthError if the user may not make this request. None: every user may, or the
+        check: raises AuthError if the user may not make this request. None if every user may, or if the
             client port has already checked it.
-        writes: whether the alarm CORRUPT stops it.
-        needs_space: whether the alarm NOSPACE stops it, and whether it counts towards the quota.
+        writes: whether the CORRUPT alarm blocks the request.
+        needs_space: whether the NOSPACE alarm blocks the request and it counts toward the quota.
         applied: number of requests in the current batch of entries, including the failed ones.
         failed: number of failed requests in the current batch.
     """

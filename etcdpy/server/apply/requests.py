@@ -1,11 +1,11 @@
 """Encodes and decodes `InternalRaftRequest`, the data of a normal log entry.
 
-A request arrives serialized in canonical form (`rpc.grpc.request_decoding`) and is one field of the internal
-request, so it is only wrapped. Fields are in ascending order, as etcd's encoders write them: requests with a
-number below 100 stand before the header (100), the others after it.
+A request arrives serialized in canonical form (`rpc.grpc.request_decoding`) and becomes one field of the
+internal request, so it only needs to be wrapped. Fields are written in ascending order, as in etcd: a request
+with a field number below 100 comes before the header (field 100), and any other comes after it.
 
-Every member, also the one that proposed the request, applies what `decode_entry` returns for the bytes of the
-entry. So all members apply the same. Entries of etcd and of earlier releases may have any other form.
+Every member, including the proposer, applies what `decode_entry` returns for the entry's bytes, so all
+members apply the same request. Entries from etcd and from earlier releases may use any valid encoding.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from etcdpy.wire.protobuf import decode_varint, encode_varint, field_bounds
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-# Kinds of requests: the fields of InternalRaftRequest.
+# Field numbers in InternalRaftRequest, by request kind.
 _FIELDS: Final = {
     field.name: field.number
     for field in InternalRaftRequest.DESCRIPTOR.fields
@@ -59,7 +59,7 @@ def encode_request(
 
 
 def wrap_request(kind: str, data: bytes, encoded_id: bytes, username: str, auth_revision: int) -> bytes:
-    """As `encode_request`, with the varint of the id."""
+    """Like `encode_request`, but takes the request ID already encoded as a varint."""
     header = b"\x08" + encoded_id if encoded_id else b""
     if username:
         name = encode_name(username)
@@ -73,7 +73,7 @@ def wrap_request(kind: str, data: bytes, encoded_id: bytes, username: str, auth_
 
 
 def decode_entry(data: bytes) -> tuple[str, Any, AuthInfo] | None:
-    """Return kind, request and user of a normal entry, None for a request that has no effect.
+    """Return (kind, request, user) for a normal entry, or None if the request has no effect.
 
     Raises:
         DecodeError: this release cannot apply the entry.
@@ -89,10 +89,10 @@ def decode_entry(data: bytes) -> tuple[str, Any, AuthInfo] | None:
 
 
 def decode_body(kind: str, data: bytes) -> Any:
-    """Decode a serialized request for the fast path (`fast_requests`) if possible, otherwise into a message.
+    """Decode a serialized request: with the fast path (`fast_requests`) if possible, else with protobuf.
 
     Raises:
-        DecodeError: protobuf refuses the bytes.
+        DecodeError: protobuf rejects the bytes.
     """
     simple: object = None
     if kind == "put":
@@ -105,15 +105,15 @@ def decode_body(kind: str, data: bytes) -> Any:
 
 
 def kind_of(data: bytes) -> str:
-    """Return the kind of an entry that `wrap_request` has made, "" for a request of the v2 API."""
+    """Return the kind of an entry created by `wrap_request`, or "" for a v2 request."""
     parts = split_request(data)
     return "" if parts is None else parts[0]
 
 
 def split_request(data: bytes) -> tuple[str, bytes, AuthInfo] | None:
-    """Return kind, serialized request and user of an entry that consists of one request and one header.
+    """Split an entry into (kind, serialized request, user).
 
-    The result is None for an entry of any other form.
+    Return None unless the entry consists of exactly one request and one header.
     """
     kind, body = "", b""
     info: AuthInfo | None = None
@@ -122,7 +122,7 @@ def split_request(data: bytes) -> tuple[str, bytes, AuthInfo] | None:
         while position < end:
             tag = data[position]
             position += 1
-            if tag > 127:  # Two bytes. A longer tag gives a number that no field below has.
+            if tag > 127:  # A two-byte tag. A longer tag yields a number that matches no field below.
                 tag += (data[position] - 1) << 7
                 position += 1
             size = data[position]
@@ -144,14 +144,14 @@ def split_request(data: bytes) -> tuple[str, bytes, AuthInfo] | None:
 
 
 def _decode_user(data: bytes, position: int, end: int) -> AuthInfo:
-    """Return the user in a RequestHeader, whose fields are ID, username and auth_revision.
+    """Return the user from a RequestHeader, whose fields are ID, username and auth_revision.
 
     Raises:
-        ValueError, IndexError: the header has another form.
+        ValueError, IndexError: the header is not in the usual encoding.
     """
     if position < end and data[position] == 0x08:
         position += 1
-        while data[position] > 127:  # only the proposer needs the id
+        while data[position] > 127:  # skip the ID; only the proposer needs it
             position += 1
         position += 1
     if position == end:
@@ -162,19 +162,19 @@ def _decode_user(data: bytes, position: int, end: int) -> AuthInfo:
         name = data[start:position]
     if position < end and data[position] == 0x18:
         revision, position = decode_varint(data, position + 1)
-    if position != end or revision < 0:  # an unsigned number that was decoded as an int64
+    if position != end or revision < 0:  # negative: a large uint64 that was decoded as an int64
         raise ValueError("an unusual RequestHeader")
     return _user(name, revision)
 
 
 @lru_cache(maxsize=16)
 def _user(name: bytes, revision: int) -> AuthInfo:
-    """Cached, because a few users write most entries."""
+    """Return the `AuthInfo` for a user. Cached, because a few users write most entries."""
     return AuthInfo(decode_name(name), revision)
 
 
 def _decode_unusual(data: bytes) -> tuple[str, Any, AuthInfo] | None:
-    """Decode a request of the v2 API, or an entry whose fields are in an unusual order or number."""
+    """Decode a v2 request, or an entry with reordered, missing or extra fields."""
     old_request = old_requests.parse(data)
     if old_request is not None:
         converted = old_requests.convert(old_request)

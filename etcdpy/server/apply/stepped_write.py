@@ -1,10 +1,10 @@
-"""Applies a write that may change any number of keys, in steps: a range delete, a Txn, the end of a lease.
+"""Applies writes that may change many keys (range deletes, Txns, lease revocations) in steps.
 
-Such a request first reads, to decide what it does and how large that is. It may be interrupted there, because
-later entries wait. Then it writes. A small request writes without interruption. A large one is *staged*
-(`Store.begin_staging`): its writes are visible only during its own steps, until the last one publishes them
-together. So readers, flushes, hashes and snapshots see the revision before it, and after a crash the entry is
-applied again from its start.
+Such a request first reads, to determine what it will write and how large that is. It may pause during this
+phase, because later entries wait for it. Then it writes. A small request writes without pausing. A large one
+is *staged* (`Store.begin_staging`): its writes are visible only to its own steps, until the last step
+publishes them atomically. Readers, flushes, hashes and snapshots therefore see the previous revision, and
+after a crash the entry is applied again from the start.
 """
 
 from __future__ import annotations
@@ -27,19 +27,20 @@ if TYPE_CHECKING:
     from etcdpy.server.apply.steps import Steps
     from etcdpy.server.proposals import Response
 
-# Yielded instead of a number of rows: the next step has to wait until the backend has been flushed.
+# Yielded instead of a row count to signal that the backend must be flushed before the next step.
 _FLUSH: Final = -1
-# Writing a row takes several times as long as reading one. A forwarded renewal waits for a step in each of
-# its turns at two members, which are both applying the entry.
+# Row limit per step of a staged write. It is low because writing a row takes several times as long as reading
+# one. Also, a forwarded lease renewal waits for one step in every event loop iteration that it needs, on two
+# members that are both applying the entry.
 STAGED_ROWS_MAX: Final = 256
 
 
 class SteppedWrite:
-    """One request while it is applied. Call `delete_range`, `txn` or `revoke`, then `resume` until it ends.
+    """A request in progress. Call `delete_range`, `txn` or `revoke`, then `resume` until it finishes.
 
     Attributes:
         needs_flush: whether the backend has to be flushed before the next `resume`.
-        rows: the number of rows that the last `resume` has visited.
+        rows: the number of rows that the last `resume` visited.
     """
 
     def __init__(self, store: Store, hub: WatchHub, lessor: Lessor) -> None:
@@ -62,14 +63,14 @@ class SteppedWrite:
         self._steps = self._run_txn(request, needs_response)
 
     def revoke(self, request: pb.LeaseRevokeRequest) -> None:
-        """Prepare the end of a lease."""
+        """Prepare a LeaseRevoke."""
         self._steps = self._revoke(request.ID)
 
     def resume(self, rows_max: int) -> Response | None:
-        """Continue for about `rows_max` rows. Return the response at the end, None before.
+        """Process about `rows_max` more rows. Return the response when finished, and None until then.
 
         Raises:
-            ServerError, MvccError, LeaseError: the request is refused. Nothing has been written.
+            ServerError, MvccError, LeaseError: the request is rejected. Nothing has been written.
             BackendCorrupt: a record is missing.
         """
         steps = self._steps
@@ -89,7 +90,8 @@ class SteppedWrite:
             self._publish()
             return cast("Response", end.value)
         except CorruptStore as error:
-            # As a refusal it would publish the writes so far. This error ends the member without a flush.
+            # Rejecting the request would publish its partial writes. This error instead makes the member exit
+            # without a flush.
             raise damaged(self._store.backend.path, str(error)) from error
         except (ServerError, MvccError, LeaseError):
             self._publish()
@@ -125,7 +127,8 @@ class SteppedWrite:
     def _revoke(self, lease_id: int) -> Steps[Response]:
         lessor = self._lessor
         yield from self._begin_writing(lessor.count_keys(lease_id), [])
-        # Sorting many keys would take too long. The store has them in order, but more slowly.
+        # Sorting many keys would block for too long, so a staged revoke reads them in order from the store,
+        # although that is slower overall.
         keys: Iterable[bytes] = (
             self._store.attached_keys(lease_id) if self._is_staged else lessor.keys(lease_id)
         )
@@ -138,7 +141,7 @@ class SteppedWrite:
         return pb.LeaseRevokeResponse()
 
     def _begin_writing(self, rows: int, deletes: list[pb.DeleteRangeRequest]) -> Steps[None]:
-        """Stage the writes, if these rows and those in the ranges are too many for one step."""
+        """Start staging if `rows` plus the rows in the deleted ranges are too many for one step."""
         store = self._store
         for delete in deletes:
             if delete.range_end and rows <= store.rows_max:

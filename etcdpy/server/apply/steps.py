@@ -1,7 +1,7 @@
-"""Work on a request as a generator, so that it can be interrupted.
+"""Expresses the work for a request as a generator, so that it can be paused.
 
-Such a generator yields the number of rows or items that it has just visited, and returns its result. It does
-not know whether it is interrupted after a `yield`: its caller decides that.
+Such a generator yields the number of rows or items that it has just visited, and returns its result. The
+caller decides at each `yield` whether to pause or continue.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ Steps = Generator[int, None, T]
 
 
 def run_to_end(steps: Steps[T]) -> T:
-    """Do all steps at once and return their result."""
+    """Run all steps without pausing and return the result."""
     while True:
         try:
             next(steps)

@@ -1,18 +1,20 @@
 """Executes puts, deletes and transactions on the store.
 
-A Txn is executed in three passes. First all compares, also those of nested Txns, are evaluated on the state
-before the Txn, which selects the branches. Then every operation on these branches is validated, still on that
-state, so that a Txn fails as a whole or not at all. Only then do the operations run in order, each on the
-results of those before it.
+A Txn is executed in three passes:
+
+1. Evaluate all compares, including those of nested Txns, on the state before the Txn. This selects the
+   branches.
+2. Validate every operation on the selected branches against the same state, so that a Txn never fails
+   halfway.
+3. Run the operations in order. Each one sees the results of the previous ones.
 
 Everything here runs while an entry is applied and depends only on the state and the request. The outermost
-header of a response is left unset for the member that sends it. Ranges change nothing, so only that member
-reads them. All of them together get the rows of one step and `RESPONSE_BYTES_MAX` bytes; the rest is read
-after applying: see `LargeTxnResponse`.
+response header is left unset; the member that sends the response fills it in. Ranges change nothing, so only
+that member reads them. All ranges of a Txn share a budget of one step's rows and `RESPONSE_BYTES_MAX` bytes.
+The rest is read after the Txn is applied (see `LargeTxnResponse`).
 
-Each pass is a generator (`server.apply.steps`), so that a large Txn can be applied in steps.
-
-Members of etcd may allow Txns that are nested thousands of levels deep, so no pass is recursive.
+Each pass is a generator (`server.apply.steps`), so that a large Txn can be applied in steps. No pass is
+recursive, because Go members may accept Txns that are nested thousands of levels deep.
 """
 
 from __future__ import annotations
@@ -45,12 +47,12 @@ if TYPE_CHECKING:
     from etcdpy.lease import Lessor
 
 
-# What all ranges of a Txn together read while it is applied.
+# Maximum total bytes that the ranges of a Txn read while it is applied.
 RESPONSE_BYTES_MAX: Final = 1 << 20
 
 
 class TxnReader(RangeSource, KeyReader, Protocol):
-    """The reads that a Txn needs, of a store or of an open write transaction."""
+    """The read operations that a Txn needs. Implemented by the store and by an open write transaction."""
 
     @property
     def revision(self) -> int:
@@ -65,7 +67,7 @@ class Writer(TxnReader, Protocol):
     """An open write transaction of the store."""
 
     def finish_checks(self) -> None:
-        """Count the reads so far, which decided what to do, as a transaction of their own."""
+        """Count the reads made so far (compares and validation) as a separate transaction."""
 
     def put(self, key: bytes, value: bytes, lease: int = 0, /) -> None:
         """Write a key."""
@@ -74,7 +76,7 @@ class Writer(TxnReader, Protocol):
         """Delete the keys of a range one by one; see `WriteTxn.deleting`."""
 
 
-# The response of all puts without `prev_kv`. It must not be changed.
+# Shared response for all puts without `prev_kv`. Do not modify it.
 _PUT_RESPONSE: Final = PutResponse()
 
 
@@ -82,7 +84,7 @@ def apply_put(writer: Writer, lessor: Lessor, request: PutRequest) -> PutRespons
     """Execute a Put.
 
     Raises:
-        LeaseNotFound, KeyNotFound: before anything has been written.
+        LeaseNotFound, KeyNotFound: the Put is rejected. Nothing has been written.
     """
     _check_lease(lessor, request.lease)
     previous = _put(writer, lessor, request)
@@ -94,12 +96,12 @@ def apply_put(writer: Writer, lessor: Lessor, request: PutRequest) -> PutRespons
 
 
 class TxnPlan:
-    """What a Txn does on the present state.
+    """The branches and operations that a Txn will execute, given the current state.
 
     Attributes:
-        outcomes: whether the compares hold, for the Txn and each selected nested one, depth first.
-        operations: the number of operations on these branches.
-        deletes: those of them that delete.
+        outcomes: whether the compares hold, for the Txn and each selected nested Txn, in depth-first order.
+        operations: the number of operations on the selected branches.
+        deletes: the delete operations on the selected branches.
     """
 
     def __init__(self, request: TxnRequest, outcomes: Sequence[bool]) -> None:
@@ -113,7 +115,7 @@ def plan_steps(reader: TxnReader, lessor: Lessor | None, request: TxnRequest) ->
     """Evaluate the compares of a Txn and validate the selected branches. Nothing is written.
 
     Raises:
-        LeaseNotFound, KeyNotFound, Compacted, FutureRevision: the Txn is refused.
+        LeaseNotFound, KeyNotFound, Compacted, FutureRevision: the Txn is rejected.
     """
     outcomes = yield from _evaluate_compares(reader, request)
     plan = TxnPlan(request, outcomes)
@@ -149,21 +151,21 @@ def delete_steps(
 
 
 def read_txn(reader: TxnReader, request: TxnRequest) -> TxnResponse | LargeTxnResponse:
-    """Execute a Txn that only reads."""
+    """Execute a read-only Txn."""
     return read_branches(reader, request, run_to_end(_evaluate_compares(reader, request)))
 
 
 def read_branches(
     reader: TxnReader, request: TxnRequest, outcomes: Sequence[bool]
 ) -> TxnResponse | LargeTxnResponse:
-    """Execute a Txn that only reads and whose compares have been evaluated."""
+    """Execute a read-only Txn whose compares have already been evaluated."""
     plan = TxnPlan(request, outcomes)
     run_to_end(_Validation(reader, None, plan).steps())
     return run_to_end(_Execution(reader, None, None).steps(plan))
 
 
 def nested_txns(request: TxnRequest) -> list[TxnRequest]:
-    """Return the Txn and all Txns nested in both branches, each after the one that contains it."""
+    """Return the Txn and all Txns nested in either branch. Parents come before their children."""
     found = [request]
     for txn in found:  # The list grows during the loop.
         for side in (txn.success, txn.failure):
@@ -179,7 +181,7 @@ def _branch(request: TxnRequest, succeeded: bool) -> Sequence[RequestOp]:
 
 
 def _evaluate_compares(reader: TxnReader, request: TxnRequest) -> Steps[list[bool]]:
-    """Return the `outcomes` of a `TxnPlan`."""
+    """Evaluate the compares and return the results for `TxnPlan.outcomes`."""
     outcomes: list[bool] = []
     ranges: RangeCompares | None = None
     waiting = [request]
@@ -212,8 +214,7 @@ def _evaluate_compares(reader: TxnReader, request: TxnRequest) -> Steps[list[boo
 class _Validation:
     """Validates the selected branches before anything is written.
 
-    Operations are checked in their order, nested ones in their place, because a client receives only the
-    first error.
+    Operations are checked in execution order (depth first), because a client receives only the first error.
     """
 
     def __init__(self, reader: TxnReader, lessor: Lessor | None, plan: TxnPlan) -> None:
@@ -223,7 +224,7 @@ class _Validation:
         self._deleted_from: list[bytes] = []
 
     def steps(self) -> Steps[None]:
-        """Raise the first error, or complete the plan."""
+        """Validate each operation and fill in the plan. Raises the first error found."""
         remaining = iter(self._plan.outcomes)
         levels = [iter(_branch(self._plan.request, next(remaining)))]
         while levels:
@@ -258,7 +259,8 @@ class _Validation:
         _check_lease(self._lessor, request.lease)
         if request.ignore_value or request.ignore_lease:
             # The duplicate check ignores deletes up to the end of the key space, so such a delete may precede
-            # this put in the same Txn. During execution it would be too late to fail as a whole.
+            # this put in the same Txn. Detect that now: during execution, the Txn could no longer fail
+            # atomically.
             deleted = any(start <= request.key for start in self._deleted_from)
             current = None if deleted else self._reader.current(request.key)
             if current is None:
@@ -269,7 +271,7 @@ class _Validation:
     def _check_revision(self, revision: int) -> None:
         if revision > self._reader.revision:
             raise FutureRevision(f"revision {revision} is ahead of {self._reader.revision}")
-        # It is -1 before the first compaction, so a range at revision -1 is accepted until then.
+        # `compact_revision` is -1 before the first compaction, so revision -1 is accepted until then.
         if revision < self._reader.compact_revision:
             raise Compacted(f"revision {revision} is before {self._reader.compact_revision}")
 
@@ -292,7 +294,7 @@ class _Execution:
         self._open_ranges: list[OpenRange] = []
 
     def steps(self, plan: TxnPlan) -> Steps[TxnResponse | LargeTxnResponse]:
-        """Execute all operations in their order."""
+        """Execute all operations in order."""
         request, remaining = plan.request, iter(plan.outcomes)
         outermost = response = TxnResponse()
         response.succeeded = next(remaining)
@@ -339,7 +341,7 @@ class _Execution:
         response.header.revision = writer.revision
 
     def _range(self, request: RangeRequest, operation: ResponseOp) -> int:
-        """Open a range and do its first step if the limits allow that. Return the number of visited rows."""
+        """Open a range and read its first step if the budget allows. Return the number of rows visited."""
         revision, reader = self._reader.revision, self._reader.open_range(request)
         kvs: list[bytes] = []
         if self._range_rows < reader.rows_max and self._bytes_left > 0:
@@ -360,9 +362,9 @@ class _Execution:
 
 
 def _check_lease(lessor: Lessor, lease: int) -> None:
-    """Raise LeaseNotFound if a lease does not exist; 0 is no lease.
+    """Raise LeaseNotFound if a lease does not exist. Lease 0 means no lease.
 
-    Keys in a database of etcd may have a lease that does not exist.
+    In a database written by etcd, a key may refer to a lease that does not exist.
     """
     if lease and lessor.lookup(lease) is None:
         raise LeaseNotFound(lease)

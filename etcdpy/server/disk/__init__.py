@@ -1,1 +1,1 @@
-"""The durable part of the raft log: which data must be written, and the thread that writes and syncs it."""
+"""Raft log persistence: determines what must be written, then writes and syncs it."""

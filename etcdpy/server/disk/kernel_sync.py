@@ -1,13 +1,12 @@
 """Asynchronous `fdatasync` with Linux AIO (`io_submit`), without a thread.
 
-A thread that has synced a file must wait for the interpreter before it can report that, up to half a
-millisecond under load, and each switch between threads costs time. `io_submit(2)` with `IOCB_CMD_FDSYNC`
-leaves the sync to a worker of the kernel instead. When it has ended, the kernel writes to an eventfd, which
-the event loop monitors. The system calls are made by number, because no library for them is installed
-everywhere.
+A thread that has synced a file must reacquire the GIL before it can report completion, which takes up to half
+a millisecond under load. Each thread switch also costs time. `io_submit(2)` with `IOCB_CMD_FDSYNC` hands the
+sync to a kernel worker instead. On completion, the kernel signals an eventfd that the event loop monitors.
+The system calls are made by number, because no AIO library is installed everywhere.
 
-They may be missing: on another system, in a sandbox, on a file system without this command. Then
-`open_kernel_sync` returns None or `start` returns False.
+AIO may be unavailable: on other operating systems, in a sandbox, or on a file system that lacks this command.
+In that case `open_kernel_sync` returns None or `start` returns False.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class _Syscalls(NamedTuple):
-    """Numbers of the AIO system calls on one kind of machine."""
+    """The AIO system call numbers of one CPU architecture."""
 
     setup: int
     destroy: int
@@ -36,11 +35,11 @@ class _Syscalls(NamedTuple):
     getevents: int
 
 
-# By machine, from the kernel's tables of system calls.
+# System call numbers by architecture, from the kernel's syscall tables.
 _SYSCALLS: Final = {"x86_64": _Syscalls(206, 207, 209, 208), "aarch64": _Syscalls(0, 1, 2, 4)}
 
 # struct iocb of linux/aio_abi.h: data, key, rw_flags, opcode, priority, descriptor, buffer, bytes, offset,
-# reserved, flags, eventfd. Both machines are little-endian.
+# reserved, flags, eventfd. Both supported architectures are little-endian.
 _IOCB: Final = struct.Struct("<QIIHhIQQqQII")
 _FDSYNC: Final = 3
 _NOTIFY_EVENTFD: Final = 1
@@ -65,9 +64,9 @@ class KernelSync:
         add_reader(self._eventfd, self._on_event)
 
     def start(self, descriptor: int, done: Callable[[OSError | None], None]) -> bool:
-        """Start to sync a file. Return False if the kernel does not support it for this file.
+        """Start syncing a file. Return False if the kernel does not support an AIO sync for it.
 
-        If the sync was started, `done` is called once on the event loop, with the error if it has failed.
+        If the sync starts, `done` is called once on the event loop, with the error if the sync failed.
         """
         assert self._done is None, "one sync at a time"
         _IOCB.pack_into(
@@ -79,7 +78,7 @@ class KernelSync:
         return True
 
     def finish(self) -> None:
-        """Wait for the sync in progress, if there is one, and call its `done`."""
+        """Wait for the sync in progress, if any, and call its `done` callback."""
         self._collect(1)
 
     def close(self) -> None:
@@ -120,7 +119,7 @@ class KernelSync:
 
 
 def open_kernel_sync(add_reader: AddReader, remove_reader: RemoveReader) -> KernelSync | None:
-    """Return an asynchronous sync, or None if the system does not support it."""
+    """Return a `KernelSync`, or None if the system does not support AIO."""
     numbers = _SYSCALLS.get(platform.machine()) if sys.platform == "linux" else None
     if numbers is None:
         return None
@@ -131,7 +130,7 @@ def open_kernel_sync(add_reader: AddReader, remove_reader: RemoveReader) -> Kern
 
 
 if sys.platform == "linux":
-    # `PyDLL` does not release the interpreter during a call. Only `finish` waits in a call, when there is
-    # nothing else to do.
+    # `PyDLL` holds the GIL during a call. Only `finish` makes a blocking call, and only when there is no
+    # other work.
     _syscall = ctypes.PyDLL(None, use_errno=True).syscall
     _syscall.restype = ctypes.c_long

@@ -1,20 +1,18 @@
-"""Writes the raft log of a member: on the event loop, in a thread, or with an asynchronous sync.
+"""Writes a member's Raft log: on the event loop, in a thread, or with an asynchronous sync.
 
-`RaftStorage` turns a `Ready` into a job that writes it. `LogWriter` runs these jobs in order, in one of three
-ways:
+`RaftStorage` turns a `Ready` into a job that persists it. `LogWriter` runs these jobs in order, in one of
+three ways:
 
-- On the event loop, while the disk is quick. A good disk syncs in 0.1 ms, less than it takes to hand a job to
-  a thread and back, and one sync serves a whole batch of requests.
-- In a thread, while saves have been slow on average, because a slow disk would delay every read. The
-  durations measured in the thread say little about the disk: after the sync, the thread has to wait for the
-  interpreter. So from time to time one save runs on the event loop again, as a probe. Probes that find the
-  disk slow become rarer.
-- With an asynchronous sync of the kernel (`server.disk.kernel_sync`), where it is available: for batches of
-  many entries, and for every batch on a slow disk. The event loop writes the entries and continues while the
-  kernel syncs them.
+- On the event loop, while the disk is fast. A good disk syncs in 0.1 ms, which is less than a round trip to a
+  thread, and one sync serves a whole batch of requests.
+- In a thread, while saves are slow on average, because a slow disk would otherwise delay every read. Timings
+  from the thread say little about the disk, since they include the wait for the GIL. One save therefore
+  occasionally runs on the event loop as a probe. Probes back off while the disk stays slow.
+- With an asynchronous kernel sync (`server.disk.kernel_sync`), where available: for large batches, and for
+  every batch on a slow disk. The event loop writes the entries and continues while the kernel syncs them.
 
-Only one job runs at a time, so the log needs no lock. A failed write is final: it is unknown what is on
-disk, so the failure is reported for this job and for all later ones.
+Only one job runs at a time, so the log needs no lock. A failed write is permanent: the state on disk is
+unknown, so the failure is reported for this job and for all later ones.
 """
 
 from __future__ import annotations
@@ -44,23 +42,24 @@ if TYPE_CHECKING:
 QUICK_S: Final = 0.000_5
 # The average covers about this many saves.
 AVERAGE_OVER: Final = 16
-# The largest weight of one save in the average, as a multiple of QUICK_S: one hiccup is not a slow disk.
+# Cap on one sample in the average, as a multiple of `QUICK_S`, so that one outlier does not mark the disk as
+# slow.
 OUTLIER: Final = 4
 # Pause between two probes of a slow disk.
 PROBE_PAUSE_S_MIN: Final = 0.05
 PROBE_PAUSE_S_MAX: Final = 5.0
-# A save of this many entries has enough callers to keep the event loop busy during the sync.
+# With this many entries in a save, there are enough clients to keep the event loop busy during the sync.
 SHARED_ENTRIES_MIN: Final = 8
 
 
 class Disk(Protocol):
-    """Runs the jobs that write the log. The simulator has its own."""
+    """Runs the jobs that write the log. The simulator has its own implementation."""
 
     def submit(self, job: Job, done: Done) -> bool:
         """Run `job` after all earlier jobs.
 
-        Return True if it has already run; then `done` is not called. Otherwise `done` is called later on the
-        event loop, with the error if the job failed.
+        Return True if the job ran synchronously; `done` is then not called. Otherwise `done` is called later
+        on the event loop, with the error if the job failed.
         """
 
     def close(self) -> None:
@@ -100,17 +99,17 @@ class LogWrite:
         self._log.sync()
 
     def end(self, took_s: float, error: OSError | None) -> None:
-        """Record that the asynchronous sync has ended. Raises `LogFailed` if it has failed."""
+        """Record the result of the asynchronous sync. Raises `LogFailed` if the sync failed."""
         self._log.end_sync(took_s, error)
 
 
 class RaftStorage:
-    """Write-ahead log and raft snapshot files of one member.
+    """The write-ahead log and Raft snapshot files of one member.
 
-    The jobs that it creates may run in another thread, so they only use what was passed to them.
+    The jobs that it creates may run in another thread, so they only use data captured when they were created.
 
     Attributes:
-        unarchived_index: the first entry that a backup still needs, 0 without a backup.
+        unarchived_index: the first entry that the backup still needs, or 0 if there is no backup.
     """
 
     def __init__(
@@ -127,14 +126,14 @@ class RaftStorage:
 
     @property
     def segment_room(self) -> tuple[int, int]:
-        """The unused bytes of the log's current file, and the size that its next file will take on disk."""
+        """The unused bytes in the current WAL segment, and the disk size of the next segment."""
         return self._log.segment_room
 
     def save_job(self, ready: Ready) -> Callable[[], None] | None:
         """Return a job that makes a `Ready` durable, or None if nothing has to be saved.
 
-        A change of the commit index alone is saved together with the next entries. It can be recovered from
-        the entries, and a write of its own would double the work of a single put.
+        If only the commit index changed, it is saved later with the next entries. It can be recovered without
+        being saved, and a separate write would double the work for a single put.
         """
         state = ready.hard_state
         if not ready.entries and not ready.must_sync and ready.snapshot is None:
@@ -150,7 +149,7 @@ class RaftStorage:
 
         def append() -> None:
             self._log.forget_entries()
-            # The hard state says that the snapshot is committed; until then the log's reader ignores it.
+            # The WAL reader ignores the snapshot until this hard state marks it as committed.
             self._log.append(entries, encoded, sync=True)
 
         return self._snapshot_job(snapshot, append)
@@ -160,24 +159,25 @@ class RaftStorage:
         return self._log.entry_reader()
 
     def hold_entries(self, index: int) -> None:
-        """Keep the log's files with the entries from `index` on, within a limit. 0 ends that."""
+        """Retain the WAL segments with entries from `index` on, up to a limit. Pass 0 to release them."""
         self._log.held_index = index
 
     @property
     def releasing_index(self) -> int:
-        """The lowest index at which a snapshot would release a file of the log, 0 if there is none."""
+        """The lowest index at which a snapshot would release a WAL segment, or 0 if there is none."""
         return self._log.releasing_index
 
     def trim_job(self) -> Callable[[], None] | None:
-        """Return a job that removes the log's files that no start and no backup needs; None without any."""
+        """Return a job that removes WAL segments not needed for a restart or a backup, or None if none."""
         log, index = self._log, self.unarchived_index
         return (lambda: log.trim(index)) if log.can_trim(index) else None
 
     def snapshot_job(self, snapshot: Snapshot, on_skipped: Callable[[], None]) -> Callable[[], None]:
-        """Return a job that saves a raft snapshot and releases the log segments that it covers.
+        """Return a job that saves a Raft snapshot and releases the WAL segments that it covers.
 
-        The caller has made the backend durable up to the snapshot's index. If the volume has no room for the
-        file, the job calls `on_skipped` and releases nothing: the member can start from the snapshot before.
+        The caller must have made the backend durable up to the snapshot's index. If there is no disk space
+        for the file, the job calls `on_skipped` and releases nothing, so the member can restart from the
+        previous snapshot.
         """
         state, self._unsaved = self._unsaved, None
         encoded = None if state is None else raft_codec.encode_hard_state(state)
@@ -213,21 +213,21 @@ class RaftStorage:
         return job
 
     def close(self) -> None:
-        """Save the last commit index, then close the log. No job may follow."""
+        """Save the last commit index, then close the log. No job may run afterwards."""
         if self._unsaved is not None:
-            with suppress(WalError):  # a log that has failed raises; it is closed all the same
+            with suppress(WalError):  # a failed log raises here, but must still be closed
                 self._log.append([], raft_codec.encode_hard_state(self._unsaved), sync=False)
         self._log.close()
 
 
 class LogWriter:
-    """`Disk` on the event loop, in a thread of its own, or with the kernel's asynchronous sync.
+    """A `Disk` that writes on the event loop, in its own thread, or with an asynchronous kernel sync.
 
     Args:
         call_soon: schedules a callback on the event loop, from any thread.
-        quick_s: the event loop may wait for saves that take up to this long; 0 always uses the thread.
+        quick_s: the longest save that may block the event loop; 0 always uses the thread.
         clock: monotonic time in seconds.
-        kernel: asynchronous syncs; None where the kernel does not support them.
+        kernel: performs asynchronous syncs; None if the kernel does not support them.
     """
 
     def __init__(
@@ -242,11 +242,11 @@ class LogWriter:
         self._quick_s = quick_s
         self._clock = clock
         self._average_s = 0.0
-        self._is_quick = False  # until the first probe
+        self._is_quick = False  # assume a slow disk until the first probe
         self._probe_pause_s = PROBE_PAUSE_S_MIN
         self._probe_at = clock()
         self._kernel = kernel
-        # The job that the kernel syncs now, its callback, and the start of the sync.
+        # The job that the kernel is syncing, its callback, and the start time of the sync.
         self._syncing: tuple[LogWrite, Done, float] | None = None
         self._after_sync: list[tuple[Job, Done]] = []
         self._unfinished = 0
@@ -281,7 +281,7 @@ class LogWriter:
         return False
 
     def close_kernel(self) -> None:
-        """Wait for the asynchronous sync and start no more. Call it on the event loop, before `close`."""
+        """Finish and disable asynchronous syncs. Call this on the event loop, before `close`."""
         kernel, self._kernel = self._kernel, None
         if kernel is not None:
             kernel.close()
@@ -291,7 +291,7 @@ class LogWriter:
         self._thread.join()
 
     def _write_and_sync(self, kernel: KernelSync, job: LogWrite, done: Done) -> bool:
-        """Write now and start an asynchronous sync. If the kernel refuses it, sync here and return True."""
+        """Write a job and start an asynchronous sync. If that is unsupported, sync inline and return True."""
         try:
             descriptor = job.begin()
             self._syncing = (job, done, self._clock())
@@ -308,14 +308,14 @@ class LogWriter:
         return True
 
     def _synced(self, error: OSError | None) -> None:
-        """Finish the save whose asynchronous sync has ended, then start the jobs that have waited for it."""
+        """Complete the save whose asynchronous sync has finished, then start the jobs queued behind it."""
         assert self._syncing is not None, "no sync was started"
         (job, done, started_at), self._syncing = self._syncing, None
         try:
             job.end(self._clock() - started_at, error)
         except Exception as failed:  # noqa: BLE001  # reported to the member, which stops
             self._failure = failed
-        failure = self._failure  # read before the thread can fail at one of the next jobs
+        failure = self._failure  # read this before a later job can fail in the thread
         self._unfinished -= 1
         waiting, self._after_sync = self._after_sync, []
         for item in waiting:
@@ -323,7 +323,7 @@ class LogWriter:
         done(failure)
 
     def _run_here(self, job: Job) -> None:
-        """Run a job on the event loop and update the average that decides where the next ones run."""
+        """Run a job on the event loop and update the average that determines where later jobs run."""
         began = self._clock()
         self._run_job(job)
         ended = self._clock()
@@ -356,7 +356,7 @@ class LogWriter:
             self._call_soon(self._finisher(done, self._failure))
 
     def _finisher(self, done: Done, failure: Exception | None) -> Callable[[], None]:
-        """Return the callback that ends a job of the thread on the event loop."""
+        """Return the callback that completes a threaded job on the event loop."""
 
         def finish() -> None:
             self._unfinished -= 1

@@ -1,6 +1,6 @@
-"""Logs and counts the maintenance that a member starts without an operator, such as a defragmentation.
+"""Logs and counts automatic maintenance actions, such as a defragmentation.
 
-The counts are the metric `etcdpy_maintenance_actions_total`.
+The counts are exported as `etcdpy_maintenance_actions_total`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class Action(Enum):
-    """A kind of maintenance. Its name in lower case labels the metric; its value is the log message."""
+    """A maintenance action. The lowercase name is the metric label, and the value is the log message."""
 
     DEFRAGMENT = "starting automatic defragmentation"
     COMPACT = "compacted the history to stay within the quota"
@@ -24,11 +24,11 @@ class Action(Enum):
 
 
 class Actions:
-    """The actions of one member since its start.
+    """The maintenance actions that a member has taken since it started.
 
     Attributes:
         counts: how often each action was taken.
-        on_action: called with each action. The simulator counts them with it.
+        on_action: a callback for each action. The simulator uses it to count actions.
     """
 
     def __init__(self, log: Logger) -> None:
@@ -37,7 +37,7 @@ class Actions:
         self.on_action: Callable[[Action], None] = lambda action: None
 
     def record(self, action: Action, reason: str, **fields: object) -> None:
-        """Count an action, and log it with its reason and further fields."""
+        """Count an action and log it with its reason and any extra fields."""
         self.counts[action] += 1
         self.on_action(action)
         write = self._log.warn if action is Action.RAISE_ALARM else self._log.info

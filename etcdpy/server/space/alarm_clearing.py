@@ -1,4 +1,4 @@
-"""Clears the alarm that this member has raised itself, and logs the command for all other alarms."""
+"""Clears the NOSPACE alarm that this member raised. For other alarms, logs the command to disarm them."""
 
 from __future__ import annotations
 
@@ -22,23 +22,24 @@ if TYPE_CHECKING:
     from etcdpy.server.space.volumes import VolumeMonitor
 
 COMMAND = "etcdpyctl alarm disarm"
-# The data must have fitted for so long. Scripts that compact, defragment and disarm expect to find the alarm,
-# and a client that repeats a request which never fits must not switch it on and off all the time.
-# Neither applies once the member's own defragmentation has made the room.
+# How long the data must fit within the quota before the alarm is cleared. Scripts that compact, defragment
+# and disarm expect the alarm to still be set, and a client that retries an oversized request must not make
+# the alarm flap. The wait is skipped once an automatic defragmentation has freed the space.
 ROOM_S_MIN = 20.0
-# The same for a volume. A defragmentation that is due starts within this time.
+# How long a volume must have free space before its alarm is cleared. This gives a due defragmentation time to
+# start.
 VOLUME_ROOM_S_MIN = 5.0
 RETRY_S = 0.5
 
 
 class AlarmClearing:
-    """Clears the alarm when every member that can be reached has room.
+    """Clears the alarm when every reachable member has enough free space.
 
-    After an alarm for the quota, each must be below `ROOM_SHARE` of its quota. After one for a volume, each
-    must have free space with a margin, and be below its quota.
+    After a quota alarm, each member must be below `ROOM_SHARE` of its quota. After a full-volume alarm, each
+    member must be below its quota and have a margin of free disk space.
 
     Args:
-        scale: factor of all waiting times.
+        scale: multiplier for all wait times.
     """
 
     def __init__(
@@ -61,7 +62,7 @@ class AlarmClearing:
         self._room_since: float | None = None
         self._retry_at = 0.0
         self._is_busy = False
-        # The last reason in the log for each alarm.
+        # The last reason logged for each alarm.
         self._logged: dict[tuple[int, int], str] = {}
 
     def tick(self, now: float) -> None:
@@ -87,7 +88,7 @@ class AlarmClearing:
         return is_over and now >= self._retry_at
 
     def _has_room(self, size_bytes: int) -> bool:
-        """Return whether the cause of this member's own alarm is gone, if its database has this size."""
+        """Return whether the cause of this member's alarm is resolved, given this database size."""
         state, cause = self._member.state, self._alarm.cause
         if cause is Cause.VOLUME:
             is_settled = not state.store.compactor.is_pending
@@ -104,7 +105,7 @@ class AlarmClearing:
         return has_room(size_bytes, quota_bytes)
 
     def _why_it_stays(self, alarm: int, member_id: int) -> str:
-        """Return why this member will not clear an alarm, "" if it may."""
+        """Return why this member will not clear an alarm, or "" if it may clear it."""
         if alarm != NOSPACE:
             return "only an operator can decide that the data is repaired"
         if member_id != self._member.member_id:
@@ -126,7 +127,7 @@ class AlarmClearing:
 
     def _may_clear(self) -> bool:
         backend = self._member.state.backend
-        # On a short volume, new writes would take the room of a defragmentation's copy.
+        # On a nearly full volume, new writes would use the space that the defragmentation needs for its copy.
         is_copying = backend.is_defragmenting or self._defragmentation.is_busy
         return self._has_room(backend.quota_bytes) and not (is_copying and self._is_for_short_volume())
 
@@ -148,7 +149,7 @@ class AlarmClearing:
             self._log_stays(NOSPACE, self._member.member_id, reason)
             self._end()
             return
-        # An entry that this member has not applied yet may have set the alarm by hand.
+        # Catch up first: an entry that is not applied yet may be an operator setting the alarm.
         self._member.confirm_read(self._clear)
 
     def _clear(self, error: Exception | None) -> None:

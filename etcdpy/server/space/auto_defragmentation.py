@@ -1,8 +1,8 @@
-"""Decides when a member defragments by itself.
+"""Decides when a member defragments automatically.
 
-The gain is judged by the bytes of the records, not by free pages: a compaction leaves most pages partly
-filled. Members see the same gain at the same time, so each waits for its turn, the leader last, and does not
-start while another one works.
+The reclaimable space (the gain) is estimated from the size of the records, not from the free pages, because a
+compaction leaves most pages partly filled. All members see the same gain at the same time, so they stagger
+their starts, with the leader last. A member does not start while another one is defragmenting.
 """
 
 from __future__ import annotations
@@ -27,26 +27,28 @@ if TYPE_CHECKING:
     from etcdpy.server.space.reports import PeerSpace, SpaceReport
     from etcdpy.server.space.volumes import VolumeMonitor
 
-# A defragmentation is due if it frees this share of the file, and at least these bytes,
+# A defragmentation is due if it would free at least this fraction of the file and at least this many bytes.
 FILE_SHARE_MIN = 0.45
 FILE_BYTES_MIN = 8 << 20
-# or if the counted size is above this share of the quota, and it frees that share of the quota.
+# A defragmentation is also due if the database exceeds `NEAR_QUOTA_SHARE` of the quota and it would free
+# `QUOTA_SHARE_MIN` of the quota.
 NEAR_QUOTA_SHARE = 0.8
 QUOTA_SHARE_MIN = 0.1
-# During the alarm for a full volume, this share of the file is enough.
+# While the full-volume alarm is active, freeing this fraction of the file is enough.
 FULL_FILE_SHARE_MIN = 0.1
 
 CHECK_S = 1.0
-# The gain must last so long, because new writes may fill the free pages again. Less when it is urgent.
+# How long a defragmentation must stay due before it starts, because new writes may refill the free pages.
 SETTLE_S = 10.0
 URGENT_SETTLE_S = 2.0
-# Time between the turns of two members.
+# Delay between the staggered start times of two members.
 TURN_S = 1.0
-# The pause after a defragmentation doubles as long as the next one is due soon after it: the file has grown
-# back, or has not shrunk. An urgent one does not wait for this, unless the last one has failed.
+# Backoff after a defragmentation. It doubles while the next one becomes due soon afterwards, which means that
+# the file has grown back or did not shrink. An urgent defragmentation skips the backoff, unless the last one
+# failed.
 PAUSE_S_MIN = 30.0
 PAUSE_S_MAX = 6 * 3600.0
-# The pause starts anew after so long without a gain. Kubernetes frees space every five minutes.
+# The backoff is reset when no defragmentation was due for this long. Kubernetes compacts every five minutes.
 CALM_S = 900.0
 
 
@@ -54,11 +56,11 @@ class AutoDefragmentation:
     """Starts the automatic defragmentations of one member.
 
     Args:
-        scale: factor of all waiting times.
+        scale: multiplier for all wait times.
 
     Attributes:
-        is_busy: whether one is running, or about to start.
-        finished_at: when the last successful one ended.
+        is_busy: whether a defragmentation is running or about to start.
+        finished_at: when the last successful defragmentation finished.
     """
 
     def __init__(
@@ -101,14 +103,14 @@ class AutoDefragmentation:
             start_at = max(self._due_since + URGENT_SETTLE_S * self._scale, self._urgent_paused_until)
         else:
             start_at = max(self._due_since + SETTLE_S * self._scale, self._paused_until)
-        if not self._member.state.alarms.is_active(NOSPACE):  # otherwise turns would prolong the outage
+        if not self._member.state.alarms.is_active(NOSPACE):  # staggering would prolong an outage
             start_at += self._turn_s()
         if now >= start_at and self._is_idle():
-            self.is_busy = True  # two members that ask at the same time both wait
+            self.is_busy = True  # set early, so that two members that poll each other at once both back off
             self._peers.fetch_space(self._start, needs_size=False)
 
     def _reason(self) -> str:
-        """Return why a defragmentation is due, "" if it is not."""
+        """Return why a defragmentation is due, or "" if it is not."""
         backend, quota = self._member.state.backend, self._member.state.quota.limit_bytes
         size, gain = backend.quota_bytes, backend.quota_bytes - backend.live_bytes
         if self._is_urgent() or (0 < NEAR_QUOTA_SHARE * quota <= size and gain >= QUOTA_SHARE_MIN * quota):
@@ -121,7 +123,7 @@ class AutoDefragmentation:
         return ""
 
     def _is_urgent(self) -> bool:
-        """Return whether only its free space keeps this member above `ROOM_SHARE` of its quota."""
+        """Return whether the database exceeds `ROOM_SHARE` of the quota only due to reclaimable space."""
         state = self._member.state
         size, live, quota = state.backend.quota_bytes, state.backend.live_bytes, state.quota.limit_bytes
         if has_room(size, quota):
@@ -131,7 +133,7 @@ class AutoDefragmentation:
         return live < (ROOM_SHARE - QUOTA_SHARE_MIN) * quota
 
     def _frees_full_volume(self) -> bool:
-        """Return whether this member's volume has stopped the writes, and a defragmentation would help."""
+        """Return whether writes are blocked by this member's full volume and defragmenting would help."""
         if self._alarm.cause is not Cause.VOLUME or not self._volumes.has_room_for_copy:
             return False
         backend = self._member.state.backend
@@ -145,14 +147,14 @@ class AutoDefragmentation:
         return TURN_S * self._scale * sum(other < own for other in ids)
 
     def _is_idle(self) -> bool:
-        """Return whether no other work of this member should end first."""
+        """Return whether no compaction, snapshot transfer or defragmentation is in progress."""
         member, state = self._member, self._member.state
         is_compacting = state.store.compactor.is_pending
         return not (is_compacting or member.outgoing_snapshots or state.backend.is_defragmenting)
 
     def _start(self, reports: Mapping[int, SpaceReport | None]) -> None:
         member, reason = self._member, self._reason()
-        # While writes are refused, waiting for the other members would only prolong the outage.
+        # While writes are rejected, waiting for the other members would only prolong the outage.
         must_wait = not member.state.alarms.is_active(NOSPACE) and any(
             report is not None and report.is_defragmenting for report in reports.values()
         )

@@ -1,6 +1,6 @@
-"""Estimates how many keys a request deletes, and how much disk each needs, from a bounded number of rows.
+"""Estimates how many keys a request deletes and the disk space needed per key, reading only a few rows.
 
-A delete frees nothing at first. It adds a tombstone and a link for each key, and copies pages of the index.
+A delete initially uses more space: it adds a tombstone and a link for each key, and copies index pages.
 """
 
 from __future__ import annotations
@@ -20,23 +20,23 @@ if TYPE_CHECKING:
 
     DeletingRequest = pb.DeleteRangeRequest | pb.TxnRequest | pb.LeaseRevokeRequest
 
-# The file grows by this multiple of the length of a deleted key, and by so many bytes more.
+# Deleting a key grows the file by `KEY_COPIES` times the key length, plus `KEY_OVERHEAD_BYTES`.
 KEY_COPIES = 3
 KEY_OVERHEAD_BYTES = 200
-# One estimate reads the rows of so many steps: enough for the segments at both ends of a range.
+# Row budget of one estimate, in steps. This is enough for the partial segments at both ends of a range.
 STEPS_MAX = 4
 SAMPLE_KEYS = 32
 
 
 class DeleteSize(NamedTuple):
-    """The number of keys that a request deletes, and the disk space that each one takes."""
+    """The number of keys that a request deletes, and the disk space needed to delete each key."""
 
     keys: int
     key_bytes: int
 
 
 def estimate_delete(state: State, request: DeletingRequest) -> DeleteSize:
-    """Return the size of a request in the present state. Both branches of a Txn count."""
+    """Estimate the size of a delete against the current state. Both branches of a Txn are counted."""
     store = state.store
     if isinstance(request, pb.LeaseRevokeRequest):
         if state.lessor.lookup(request.ID) is None:
@@ -51,7 +51,7 @@ def estimate_delete(state: State, request: DeletingRequest) -> DeleteSize:
 
 
 class _Counter:
-    """Counts the keys of ranges: those of whole segments by `KeyCounts`, and the others by reading them."""
+    """Counts the keys in ranges, using `KeyCounts` for whole segments and reading the remaining rows."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -72,7 +72,7 @@ class _Counter:
     def _read(self, key: bytes, range_end: bytes, rows_max: int) -> int:
         """Return the number of live keys in the first rows of a range, and add them to the sample."""
         rows = list(islice(self._store.index_rows(key, range_end), min(rows_max, self._rows_left)))
-        self._rows_left -= min(len(rows) + SAMPLE_KEYS, self._rows_left)  # also an empty range takes time
+        self._rows_left -= min(len(rows) + SAMPLE_KEYS, self._rows_left)  # an empty range also costs time
         live = [found for found, entry in rows if len(entry) != TOMBSTONE_BYTES]
         self.sample += live
         return len(live)
@@ -83,7 +83,7 @@ def _size(keys: int, sample: list[bytes]) -> DeleteSize:
 
 
 def _range_deletes(request: pb.DeleteRangeRequest | pb.TxnRequest) -> Iterator[pb.DeleteRangeRequest]:
-    """Yield the deletes that may have more than one key."""
+    """Yield the deletes that may affect more than one key."""
     if isinstance(request, pb.DeleteRangeRequest):
         if request.range_end:
             yield request

@@ -1,8 +1,9 @@
-"""Keeps history from taking the part of the volume that the recovery after a compaction needs.
+"""Limits the growth of history, so that the volume keeps enough free space for a defragmentation.
 
-A compaction frees no space on the volume, and may free few whole pages. Only a defragmentation does, and its
-copy needs room beside the file. So history may not grow into the last third of the volume. The limit does not
-apply to current values, because a compaction could not free them.
+A compaction does not shrink the file, and may free only a few whole pages. Only a defragmentation returns
+space to the volume, and it needs free space for a copy of the database. History may therefore not grow into
+the last third of the volume. The limit does not apply to current values, because a compaction could not free
+them.
 """
 
 from __future__ import annotations
@@ -15,23 +16,24 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.scheduler import Job
 
-# Enough for the copy of a quarter of the volume, the reserve, and what the file system keeps for itself.
+# Fraction of the volume kept free. It covers a database copy of a quarter of the volume, the reserve, and
+# file system overhead.
 COPY_SHARE = 1 / 3
-# The limit applies if at least this share of the data is history.
+# The limit applies if at least this fraction of the data is history.
 HISTORY_SHARE_MIN = 1 / 3
-# The history is measured once the database has this share of the limit.
+# Start measuring the history once the database reaches this fraction of the limit.
 MEASURE_SHARE = 0.5
-# A volume smaller than this many log segments has no room to spare.
+# The limit does not apply to a volume smaller than this many WAL segments, which has no space to spare.
 VOLUME_SEGMENTS_MIN = 3
 
 
 def database_bytes_max(volume_bytes: int, log_bytes: int) -> int:
-    """Return the size that history may grow a database to, on a volume that also holds `log_bytes` of log."""
+    """Return the maximum database size including history, on a volume that also holds `log_bytes` of WAL."""
     return int((1 - COPY_SHARE) * volume_bytes) - log_bytes
 
 
 class HistoryLimit:
-    """Measures the history of a database that is large for its volume, in steps of the scheduler."""
+    """Measures the history size, in scheduler steps, once the database is large relative to its volume."""
 
     def __init__(self, member: Member) -> None:
         self._member = member
@@ -40,7 +42,7 @@ class HistoryLimit:
         self._is_running = False
 
     def room_bytes(self, volume_bytes: int, log_bytes: int) -> int | None:
-        """Return how much the database may still grow, None if the limit does not apply."""
+        """Return by how many bytes the database may still grow, or None if the limit does not apply."""
         backend, limit = self._member.state.backend, database_bytes_max(volume_bytes, log_bytes)
         if volume_bytes < VOLUME_SEGMENTS_MIN * log_bytes or backend.size_bytes < MEASURE_SHARE * limit:
             return None
@@ -50,7 +52,7 @@ class HistoryLimit:
         return limit - backend.size_in_use_bytes
 
     def _measure(self, volume_bytes: int) -> int:
-        """Return the bytes of history counted so far, and continue counting with the newer revisions."""
+        """Return the bytes of history counted so far, and schedule the counting of newer revisions."""
         store, search = self._member.state.store, self._search
         if search is None or not search.is_for(store):
             search = self._search = HistorySearch(store, volume_bytes)

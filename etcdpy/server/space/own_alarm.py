@@ -1,10 +1,10 @@
-"""Raises the NOSPACE alarm of this member, and remembers why it is active.
+"""Raises this member's NOSPACE alarm and records its cause.
 
-A member may clear only an alarm that it has raised itself, but in etcd's buckets an alarm that was set
-by hand looks the same. So the member puts the cause into the request id of its own proposals, in place of the
-high bits of the time. It recognises them whenever it applies them, also after a crash, and stores the cause
-in the same batch, in a bucket that no other member sees. After a snapshot from the leader the cause is
-unknown: the alarm may have been cleared and set by hand in between.
+A member may only clear an alarm that it raised itself, but etcd's alarm bucket does not distinguish that from
+an alarm set by an operator. The member therefore encodes the cause in the request ID of its own proposals, in
+place of the high bits of the timestamp. Whenever it applies such an entry, including after a crash, it stores
+the cause in the same batch, in a bucket that is not replicated. After a snapshot from the leader, the cause
+is unknown, because an operator may have cleared and set the alarm in the meantime.
 """
 
 from __future__ import annotations
@@ -27,12 +27,13 @@ if TYPE_CHECKING:
     from etcdpy.server.proposals import Done, Result
 
 CAUSE_KEY = b"no_space_cause"
-# The bits of a request id below the cause. As a time (see `RequestIds`), such an id is on 1 January 1970.
+# Number of request ID bits below the cause. Read as a timestamp (see `RequestIds`), such an ID falls on 1
+# January 1970.
 LOW_BITS = 32
 
 
 class Cause(IntEnum):
-    """Why the alarm is active. The numbers are stored. Of several causes, the highest one counts."""
+    """Why the alarm is active. The values are persisted. If there are several causes, the highest wins."""
 
     NONE = 0
     QUOTA = 1
@@ -41,10 +42,10 @@ class Cause(IntEnum):
 
 
 class OwnAlarm:
-    """The NOSPACE alarm with the id of this member.
+    """The NOSPACE alarm that carries this member's ID.
 
     Attributes:
-        is_raising: whether it is proposed and not applied yet.
+        is_raising: whether the alarm has been proposed but not yet applied.
     """
 
     def __init__(self, member: Member) -> None:
@@ -55,14 +56,14 @@ class OwnAlarm:
 
     @property
     def cause(self) -> Cause:
-        """NONE if the alarm is not active. An alarm of unknown origin is the operator's."""
+        """The cause of the alarm: NONE if it is not active, and OPERATOR if its origin is unknown."""
         member = self._member
         if (NOSPACE, member.member_id) not in member.state.alarms.active:
             return Cause.NONE
         return self._stored_cause() or Cause.OPERATOR
 
     def raise_for_quota(self, done: Callable[[], None] | None = None) -> None:
-        """Propose the alarm, which stops all writes of the cluster. Call `done` when that has ended."""
+        """Propose the alarm, which blocks writes cluster-wide. Call `done` when the proposal completes."""
         if done is not None:
             self._callbacks.append(done)
         self._raise(Cause.QUOTA)
@@ -71,11 +72,11 @@ class OwnAlarm:
         self._raise(Cause.VOLUME)
 
     def clear(self, done: Done) -> None:
-        """Propose the end of the alarm."""
+        """Propose to deactivate the alarm."""
         self._member.propose_internal("alarm", self._request(AlarmRequest.DEACTIVATE), done)
 
     def applied(self, request: AlarmRequest, entry: bytes) -> None:
-        """Record the cause, after an entry with any request about alarms has been applied."""
+        """Update the stored cause. Called after every applied alarm request."""
         if request.memberID != self._member.member_id or request.alarm != NOSPACE:
             return
         backend = self._member.state.backend

@@ -1,7 +1,8 @@
 """`--compact-on-quota`: compacts the oldest history before the quota is reached.
 
-A compaction at a revision removes the records that later ones up to it have replaced. So the links, which are
-in the order of revisions, show what each revision would free, and the search reads only the history.
+A compaction at revision R removes the records that were replaced at or before R. The links bucket is ordered
+by revision, so scanning it shows how much a compaction at each revision would free. The search therefore
+reads only the history, not the current values.
 """
 
 from __future__ import annotations
@@ -28,33 +29,36 @@ if TYPE_CHECKING:
     from etcdpy.server.proposals import Result
     from etcdpy.server.space.actions import Actions
 
-# Shares of the quota. The leader compacts when the data will reach the first one within `AHEAD_S`. The other
-# members leave it some time, but it may be etcd, or lack the flag, or have a larger quota.
+# Fractions of the quota at which a compaction starts. The leader starts if the data will reach `START_SHARE`
+# within `AHEAD_S`. Followers start later, as a fallback: the leader may be a Go member, lack the flag, or
+# have a larger quota.
 START_SHARE = 0.8
 FOLLOWER_START_SHARE = 0.85
-# A compaction aims at this, but leaves half of the history, which watchers may still need.
+# A compaction aims for this fraction of the quota, but keeps half of the history for watchers.
 TARGET_SHARE = 0.6
-# It takes more than half to stay below the first share, or to get below the second while writes are refused.
+# More than half of the history is compacted if that is needed to stay below `SAFE_SHARE` of the quota, or to
+# get below `RESUME_SHARE` while writes are rejected.
 SAFE_SHARE = 0.93
 RESUME_SHARE = 0.85
-# No compaction frees less, unless writes are refused.
+# A compaction must free at least this fraction of the quota, unless writes are being rejected.
 GAIN_SHARE_MIN = 0.02
 AHEAD_S = 1.0
-# The pause after a search that has found too little, as a multiple of its duration and at least.
+# After a search that found too little, pause for `PAUSE_RATIO` times its duration, and at least
+# `PAUSE_S_MIN`.
 PAUSE_RATIO = 10
 PAUSE_S_MIN = 0.5
-# A step of the search also ends after reading so much.
+# Maximum bytes read per search step.
 STEP_BYTES = 4 << 20
-# The search remembers about so many revisions.
+# Approximate number of candidate revisions that the search records.
 MARKS = 1024
 
 
 class HistorySearch:
-    """Adds up, in steps, what compactions at the revisions of a store would free.
+    """Computes, in steps, how many bytes a compaction at each revision of a store would free.
 
     Attributes:
-        freed_bytes: the sum so far. The search ends when it has reached `enough_bytes`.
-        last_revision: where it ends otherwise.
+        freed_bytes: the total so far. The search stops early when this reaches `enough_bytes`.
+        last_revision: the last revision to search.
     """
 
     def __init__(self, store: Store, enough_bytes: int) -> None:
@@ -64,7 +68,7 @@ class HistorySearch:
         self._enough_bytes = enough_bytes
         self._position = encode_main(max(store.compact_revision, 0) + 1)
         self.last_revision = store.revision
-        # Revisions, each with what it frees at least.
+        # (revision, minimum number of bytes that a compaction at this revision frees)
         self._marks: list[tuple[int, int]] = []
         self._revision = 0
 
@@ -73,11 +77,11 @@ class HistorySearch:
         return self.store is store and self.compact_revision == store.compact_revision
 
     def extend(self) -> None:
-        """Continue a search that has ended with the revisions since then."""
+        """Extend a finished search to the revisions written since it started."""
         self._position, self.last_revision = encode_main(self.last_revision + 1), self.store.revision
 
     def step(self, rows_max: int) -> bool:
-        """Read some links and their records. Return whether there are more."""
+        """Read a page of links and their records. Return whether there are more."""
         backend, start_bytes = self.store.backend, self.freed_bytes
         rows, next_start = backend.page(
             Bucket.LINKS, self._position, encode_main(self.last_revision + 1), rows_max
@@ -85,7 +89,7 @@ class HistorySearch:
         for revision, replaced in rows:
             self._revision = main_of(revision)
             self._count(replaced[:REVISION_BYTES])
-            if self._count(revision + TOMBSTONE_MARK):  # only a later compaction removes it
+            if self._count(revision + TOMBSTONE_MARK):  # a tombstone is only removed by a later compaction
                 self._revision = min(self._revision + 1, self.last_revision)
             marked_bytes = self._marks[-1][1] if self._marks else 0
             if self.freed_bytes - marked_bytes > self._enough_bytes // MARKS:
@@ -97,12 +101,12 @@ class HistorySearch:
         return next_start is not None and self.freed_bytes < self._enough_bytes
 
     def revision_for(self, wanted_bytes: int) -> int:
-        """Return the oldest revision that frees so much, or else the one that frees all that was found."""
+        """Return the oldest revision that frees `wanted_bytes`, or the last one searched if none does."""
         place = bisect_left(self._marks, wanted_bytes, key=itemgetter(1))
         return self._marks[place][0] if place < len(self._marks) else self._revision
 
     def _count(self, record: bytes) -> bool:
-        """Add the size of a record. Return whether it exists."""
+        """Add a record's size to `freed_bytes`. Return whether the record exists."""
         value = self.store.backend.get(Bucket.KEY, record)
         if value is not None:
             self.freed_bytes += record_bytes(len(record) + len(value))
@@ -110,21 +114,21 @@ class HistorySearch:
 
 
 class QuotaCompaction:
-    """Proposes the compactions of one member.
+    """Proposes the `--compact-on-quota` compactions of one member.
 
     Args:
-        scale: factor of the pauses.
+        scale: multiplier for the pauses.
     """
 
     def __init__(self, member: Member, actions: Actions, scale: float) -> None:
         self._member = member
         self._actions = actions
         self._scale = scale
-        self._sizes: deque[tuple[float, int]] = deque()  # of the last `AHEAD_S`, with their times
+        self._sizes: deque[tuple[float, int]] = deque()  # (time, size) samples from the last `AHEAD_S`
         self._is_busy = False
         self._started_at = 0.0
         self._paused_until = 0.0
-        self._fruitless = 0, False  # revision and `_is_refusing` of the last search without a result
+        self._fruitless = 0, False  # (revision, `_is_refusing()`) at the last search that found too little
         self._search: HistorySearch | None = None
         self._job = member.scheduler.job(
             "quota_compaction", self._step, lambda: int(self._search is not None)
@@ -139,7 +143,7 @@ class QuotaCompaction:
             return
         self._is_busy, self._started_at = True, now
         compact_revision = state.store.compact_revision
-        # The size does not show what the last compaction has freed until that is flushed.
+        # Flush first: the size reflects the last compaction only after a flush.
         state.backend.flush(lambda error: self._begin(compact_revision, error))
 
     def _is_due(self) -> bool:
@@ -155,7 +159,7 @@ class QuotaCompaction:
         return live + growth >= START_SHARE * quota and live > (TARGET_SHARE + 2 * GAIN_SHARE_MIN) * quota
 
     def _is_refusing(self) -> bool:
-        """Return whether an alarm stops the writes, and this member has too much data for it to end."""
+        """Return whether NOSPACE is blocking writes and this member has too much data to clear it."""
         state = self._member.state
         return state.alarms.is_active(NOSPACE) and not has_room(
             state.backend.live_bytes, state.quota.limit_bytes

@@ -1,7 +1,7 @@
-"""What members report to each other about their space.
+"""The space usage reports that members exchange.
 
-etcdpy members respond to `GET /etcdpy/space` on the peer port. etcd and earlier releases do not know that
-path; their size and quota are in the metrics of their client port.
+etcdpy members respond to `GET /etcdpy/space` on the peer port. etcd and earlier etcdpy releases do not serve
+that path, so their size and quota are read from the metrics on their client port.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
 SPACE_PATH = "/etcdpy/space"
-# Below this share of its quota, a member has room for writes again.
+# Writes may resume once a member is below this fraction of its quota.
 ROOM_SHARE = 0.9
 
 _METRIC = rb"^%b (-?\d+(?:\.\d+)?(?:e\+\d\d)?)$"
@@ -24,17 +24,17 @@ _QUOTA = re.compile(_METRIC % b"etcd_server_quota_backend_bytes", re.MULTILINE)
 
 
 def has_room(size_bytes: int, quota_bytes: int) -> bool:
-    """Return whether a size is so far below a quota that writes may continue. A negative quota is none."""
+    """Return whether a size is far enough below the quota for writes. A negative quota means unlimited."""
     return quota_bytes < 0 or size_bytes < ROOM_SHARE * quota_bytes
 
 
 @dataclass(frozen=True, slots=True)
 class SpaceReport:
-    """The space of a member that can be reached.
+    """The space usage of a reachable member.
 
     Attributes:
-        size_bytes: the size that counts towards its quota, None if it is unknown.
-        writable_bytes: the size of the requests for which its volumes have room; None if plenty or unknown.
+        size_bytes: the size that counts toward its quota, or None if it is unknown.
+        writable_bytes: how many request bytes its volumes can still take, or None if ample or unknown.
     """
 
     size_bytes: int | None = None
@@ -68,13 +68,13 @@ class SpaceReport:
 
 
 class PeerSpace(Protocol):
-    """Requests the reports of the other members."""
+    """Fetches the space reports of the other members."""
 
     def fetch_space(
         self, done: Callable[[Mapping[int, SpaceReport | None]], None], *, needs_size: bool
     ) -> None:
-        """Call `done` with the report of each other member, None for those that did not respond.
+        """Call `done` with each peer's report, or None for a peer that did not respond.
 
         Args:
-            needs_size: whether to read the metrics of members that send no report.
+            needs_size: whether to fall back to `/metrics` for peers that do not serve reports.
         """

@@ -1,4 +1,4 @@
-"""Assembles the tasks by which a member looks after its space, and runs those that its flags allow."""
+"""Creates a member's space management tasks and runs those that its flags enable."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class Space:
-    """The tasks of one member. None of them decides whether a committed entry is applied."""
+    """The space management tasks of one member. They never affect whether a committed entry is applied."""
 
     def __init__(self, member: Member, storage: RaftStorage, peers: PeerSpace, platform: Platform) -> None:
         self._member = member
@@ -39,7 +39,7 @@ class Space:
         )
 
     def tick(self, now: float) -> None:
-        """Start what is due. Called once in a heartbeat interval."""
+        """Start the tasks that are due. Called once per heartbeat interval."""
         self.volumes.tick(now)
         self._clearing.tick(now)
         if self._compaction is not None:
@@ -48,7 +48,7 @@ class Space:
             self._defragmentation.tick(now)
 
     def report(self) -> SpaceReport:
-        """Return what the other members need to know."""
+        """Return this member's space report for its peers."""
         state = self._member.state
         return SpaceReport(
             state.backend.quota_bytes,

@@ -1,7 +1,8 @@
-"""Looks after a flush that has found the volume full: tries it again, or ends the member.
+"""Handles a flush that failed on a full volume: retries it, or makes the member exit.
 
-Until the flush succeeds, the member keeps all applied changes in memory. The alarm limits them, because it
-stops new data. A member that the quorum does not need raises no alarm, so it has to end.
+Until the flush succeeds, the member keeps all applied changes in memory. The NOSPACE alarm bounds that
+memory, because it blocks new writes. A member that the quorum does not need raises no alarm, so it has to
+exit.
 """
 
 from __future__ import annotations
@@ -13,14 +14,16 @@ from etcdpy.backend.volume import SPARE_BYTES
 if TYPE_CHECKING:
     from etcdpy.server.member import Member
 
-# A flush is tried again when more space is free, and otherwise after this time: it may fit into freed pages.
+# A flush is retried when more disk space is free, and otherwise at this interval, since it may fit into freed
+# pages.
 RETRY_S = 30.0
-# So long does it take to learn whether the same entry has filled the volumes of the other members.
+# Grace period before an unneeded member exits. It takes this long to detect whether the same entry has also
+# filled the peers' volumes.
 UNNEEDED_S_MAX = 5.0
 
 
 class WaitingFlush:
-    """The waiting flush of one member, if it has one."""
+    """Tracks and retries a flush that is waiting for disk space."""
 
     def __init__(self, member: Member) -> None:
         self._member = member
@@ -29,7 +32,7 @@ class WaitingFlush:
         self._needed_at = 0.0
 
     def tick(self, now: float, available_bytes: int, *, is_needed: bool) -> None:
-        """Continue with the free space of the volume, and with whether the quorum needs this member."""
+        """Retry or abandon the flush, based on the free space and whether the quorum needs this member."""
         backend, log = self._member.state.backend, self._member.log
         if backend.lack_of_room is None:
             if self._tried_at is not None:

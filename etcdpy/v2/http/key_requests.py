@@ -1,7 +1,7 @@
-"""Parses requests of the v2 keys API from URL, query and form.
+"""Parses v2 keys API requests from the URL path, query string and form body.
 
-A field may be in the query or in the form; the form has precedence. The order of the checks is that of etcd,
-because only the first error is reported.
+A field may be in the query or in the form; the form takes precedence. The checks run in the same order as in
+etcd, because only the first error is reported.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     Form = Mapping[str, Sequence[str]]
 
 PREFIX = "/v2/keys"
-# Go's limit for forms.
+# Go's size limit for form bodies.
 FORM_BYTES_MAX = 10 * 1024 * 1024
 # Deeper directories could not be listed, and Python's JSON parser could not read them from a snapshot.
 DEPTH_MAX = 100
@@ -36,7 +36,7 @@ BAD_ESCAPE = re.compile("%(?![0-9A-Fa-f]{2}).{0,2}", re.DOTALL)
 
 @dataclass(frozen=True, slots=True)
 class KeysRequest:
-    """A parsed request: the part for the log, and the options that only this member uses."""
+    """A parsed request: the part that is replicated through the Raft log, plus local-only options."""
 
     request: Request
     stream: bool
@@ -53,8 +53,7 @@ def parse(method: str, raw_path: str, query: str, body: str, now_ns: int) -> Key
         V2Error: a field is invalid, or cannot be combined with the others.
     """
     form = _Fields(_parse_form(body), _parse_form(query))
-    # Normalised before the root is added, so that `..` cannot leave the part of the tree that clients may
-    # use.
+    # Normalize before adding the root, so that `..` cannot escape the clients' subtree.
     key = posixpath.normpath("/" + unquote(raw_path.removeprefix(PREFIX)).lstrip("/"))
     path = KEYS_ROOT + key.rstrip("/")
     if path.count("/") > DEPTH_MAX:
@@ -90,7 +89,7 @@ def parse(method: str, raw_path: str, query: str, body: str, now_ns: int) -> Key
 
 
 class _Fields:
-    """The first value of each field of form and query."""
+    """The first value of each form or query field."""
 
     def __init__(self, form: Form, query: Form) -> None:
         self._values = {name: values[0] for name, values in (*query.items(), *form.items())}
@@ -143,5 +142,5 @@ def _pairs(text: str) -> Iterator[tuple[str, str]]:
 
 
 def _int64(number: int) -> int:
-    """Wrap a number like Go's int64. A TTL of centuries then ends in the past, which means no TTL."""
+    """Wrap a number like Go's int64. A TTL of centuries overflows to a past time, which means no TTL."""
     return (number + 2**63) % 2**64 - 2**63

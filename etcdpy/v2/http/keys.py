@@ -1,7 +1,7 @@
-"""HTTP endpoints of the v2 API: `/v2/keys` here, `/v2/members` and `/v2/stats` in the modules beside.
+"""Routes v2 API requests and implements `/v2/keys`. Sibling modules implement the other endpoints.
 
-Writes and quorum reads are proposed; other reads use this member's own store. The response to a wait starts
-immediately with its headers, and the event follows when it happens.
+Writes and quorum reads go through Raft; other reads use the local store. For a `wait` request, the response
+headers are sent immediately, and the event follows when it happens.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from etcdpy.v2.raft_statistics import Statistics
     from etcdpy.v2.store import Watcher
 
-# A path that ends with a slash also stands for all paths below it.
+# A path that ends with a slash also matches all paths below it.
 PATHS = ("/v2/keys", "/v2/keys/", "/v2/members", "/v2/members/", "/v2/machines", "/v2/stats/")
 METHODS = ("HEAD", "GET", "PUT", "POST", "DELETE")
 FORM = "application/x-www-form-urlencoded"
@@ -43,7 +43,7 @@ HTTP_STATUS = {
     Code.NODE_EXISTS: 412,
     Code.RAFT_INTERNAL: 500,
 }
-# Errors of the store or the proposal that have no v2 error code.
+# Store or proposal errors that have no v2 error code.
 _OTHER_ERRORS: tuple[type[Exception], ...] = (StoreFault, *FAULTS)
 _WITHOUT_VALUE = frozenset((Action.SET, Action.CREATE, Action.UPDATE, Action.COMPARE_AND_SWAP))
 
@@ -102,7 +102,7 @@ class V2Api:
             try:
                 raise result.error
             finally:
-                del result  # the traceback refers to this frame
+                del result  # break the cycle: the traceback refers to this frame
         assert isinstance(result, V2Result), result
         assert result.event is not None, f"{request.Method} without an event"
         return result.event
@@ -133,7 +133,7 @@ class V2Api:
         status = HTTP_STATUS.get(error.code, 400)
         return Response(status, go_json(fields) + b"\n", JSON, headers)
 
-    # Waiting.
+    # Watches (`wait=true`).
 
     async def _send_events(self, request: Request, parsed: KeysRequest) -> None:
         wanted = parsed.request

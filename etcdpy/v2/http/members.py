@@ -35,7 +35,7 @@ class _HttpError(Exception):
 
 
 class V2Members:
-    """Serves the requests on members."""
+    """Handles requests to `/v2/members` and `/v2/machines`."""
 
     def __init__(self, member: MemberView) -> None:
         self._member = member

@@ -1,4 +1,4 @@
-"""The `/v2/stats` endpoints: statistics of this member, its store and, on the leader, the followers."""
+"""The `/v2/stats` endpoints: statistics for this member, its store and (on the leader) its followers."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class V2Stats:
         self._statistics = statistics
 
     def handle(self, request: Request, path: str) -> Response:
-        """Return the statistics of a path. Other paths of the v2 API also arrive here and get status 404."""
+        """Return the statistics for a path. Unknown v2 API paths are also routed here and get a 404."""
         if path not in (PREFIX + "self", PREFIX + "leader", PREFIX + "store"):
             return not_found()
         if request.method != "GET":

@@ -1,9 +1,10 @@
-"""The store of etcd's v2 API: a tree of keys in memory with TTLs, a short history and watchers.
+"""The store behind etcd's v2 API: an in-memory tree of keys with TTLs, a short history and watchers.
 
-The tree is part of the replicated state. It is written to a bucket of the backend as well, row by row, so
-that it is consistent with the rest of the state. Raft snapshots contain it as JSON in etcd's format.
-Membership changes also increment the index of this store: in etcd the members are keys of it, and the indexes
-of all members must be equal.
+The tree is part of the replicated state. It is also written row by row to a backend bucket, so that it stays
+consistent with the rest of the state. Raft snapshots contain it as JSON in etcd's format.
+
+Membership changes also increment the store's index, because etcd keeps its members in this store and the
+index must be the same on all members.
 """
 
 from etcdpy.v2.store.dump import dump, import_dump

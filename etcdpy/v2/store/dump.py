@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from etcdpy.cluster.v2_format import ClusterState
     from etcdpy.v2.store.store import Store
 
-# Index zero would mean that the store has never been written to.
+# Lowest index written to a dump. Zero would mean that the store has never been written to.
 INDEX_MIN = 1
 
 
@@ -44,7 +44,7 @@ def dump(cluster: ClusterState, store: Store) -> bytes:
 
 def _encode_tree(top: Node) -> bytes:
     pieces: list[bytes] = []
-    # Stack of nodes that are not encoded yet, and of the text between them.
+    # Stack of nodes still to be encoded, interleaved with the JSON text that goes between them.
     rest: list[Node | bytes] = [top]
     while rest:
         part = rest.pop()
@@ -96,7 +96,7 @@ def _history_fields(store: Store) -> dict[str, object]:
 
 
 def import_dump(data: bytes, rows: Rows) -> None:
-    """Write the keys, the index and the history of a dump into empty rows.
+    """Write the keys, the index and the history of a dump into an empty bucket.
 
     Raises:
         MalformedStore: the data is not a valid dump.
@@ -115,7 +115,7 @@ def import_dump(data: bytes, rows: Rows) -> None:
 
 
 def _read_nodes(fields: Mapping[str, object]) -> Iterator[Node]:
-    """Yield all keys except those of the membership. Directories come before their children."""
+    """Yield all keys except the membership keys. Directories come before their children."""
     root = dict(_children(fields.get("Root")))
     root.pop("0", None)
     top = _children(root.pop(KEYS_ROOT[1:], None))
@@ -146,7 +146,7 @@ def _children(node: object) -> Mapping[str, object]:
 
 
 def _read_events(fields: Mapping[str, object], index: int) -> list[Event]:
-    """Return the latest events of the history that lead up to the index without a gap."""
+    """Return the contiguous run of history events that ends at `index`."""
     hub = fields.get("WatcherHub")
     history = hub.get("EventHistory") if isinstance(hub, dict) else None
     queue = history.get("Queue") if isinstance(history, dict) else None

@@ -49,7 +49,7 @@ MESSAGES = {
 
 
 class V2Error(Exception):
-    """An error with a code, its cause (usually a path), and the index of the store (0 if there is none)."""
+    """A v2 API error with a code, a cause (usually a path), and the store index (0 if unknown)."""
 
     def __init__(self, code: Code, cause: str, index: int = 0) -> None:
         super().__init__(f"{MESSAGES[code]} ({cause})")

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 SECOND_NS = 1_000_000_000
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-# Go's text for a time that is not set.
+# How Go formats the zero time.
 NO_TIME = "0001-01-01T00:00:00Z"
 
 
@@ -69,7 +69,7 @@ class NodeView:
 
 @dataclass(slots=True)
 class Event:
-    """An action on a key. `etcd_index` is the index of the store at that time and not part of the JSON."""
+    """An action on a key. `etcd_index` is the store index at that time; it is not part of the JSON."""
 
     action: Action
     node: NodeView
@@ -88,7 +88,7 @@ class Event:
         return self.action is Action.CREATE or (self.action is Action.SET and self.prev_node is None)
 
     def fields(self) -> dict[str, object]:
-        """Return the fields of the JSON object in the history."""
+        """Return the event as a JSON object for the stored history."""
         fields: dict[str, object] = {"action": self.action.value, "node": self.node.fields()}
         if self.prev_node is not None:
             fields["prevNode"] = self.prev_node.fields()
@@ -98,7 +98,7 @@ class Event:
 
 
 def parse_event(fields: object) -> Event:
-    """Return the event of a JSON object in the history.
+    """Parse an event from a JSON object in the stored history.
 
     Raises:
         MalformedEvent: the object is not a valid event.
@@ -145,9 +145,9 @@ def read_integer(fields: Mapping[str, object], name: str) -> int:
 
 
 def seconds_left(expire_ns: int, now_ns: int) -> int:
-    """Return the seconds until a time.
+    """Return the whole seconds until `expire_ns`.
 
-    They are rounded up for a time in the future, and towards zero for one that has passed.
+    The result is rounded up for a future time, and toward zero for a past time.
     """
     left = expire_ns - now_ns
     return -(-left // SECOND_NS) if left > 0 else -(abs(left) // SECOND_NS)
@@ -162,7 +162,7 @@ def format_time(time_ns: int) -> str:
 
 
 def parse_time(text: object) -> int:
-    """Return nanoseconds since 1970, 0 for a time that is not set. Raises MalformedEvent."""
+    """Parse a time into nanoseconds since the Unix epoch (0 for Go's zero time). Raises MalformedEvent."""
     if text == NO_TIME:
         return 0
     try:

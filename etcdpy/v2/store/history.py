@@ -48,7 +48,7 @@ class History:
         return dropped
 
     def scan(self, key: str, recursive: bool, index: int) -> Event | None:
-        """Return the first event since `index` that a watcher of `key` receives.
+        """Return the first event at or after `index` that a watcher of `key` would receive.
 
         Raises:
             V2Error: the history starts after `index`.
@@ -70,6 +70,6 @@ def _matches(event: Event, key: str, prefix: str | None) -> bool:
         return True
     is_deleted = event.action in (Action.DELETE, Action.EXPIRE)
     prev_node = event.prev_node
-    # Deleting a directory notifies the watchers of all keys in it. As in etcd, `/ab` counts as inside `/a`
-    # here.
+    # Deleting a directory notifies the watchers of all keys in it. Like etcd, this uses a plain prefix match,
+    # so `/ab` counts as being inside `/a`.
     return is_deleted and prev_node is not None and prev_node.is_dir and key.startswith(prev_node.key)

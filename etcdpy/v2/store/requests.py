@@ -25,10 +25,10 @@ class Get:
 
 
 def apply_request(store: Store, request: Request) -> Event | None:
-    """Apply a request and return its event, None for SYNC, which deletes expired keys.
+    """Apply a request and return its event. SYNC deletes expired keys and returns None.
 
     Raises:
-        V2Error, StoreFault: the request is rejected, on all members alike. The store has not changed.
+        V2Error, StoreFault: the request is rejected, identically on every member. The store is unchanged.
     """
     match request.Method:
         case "POST":

@@ -1,7 +1,7 @@
-"""Stores the v2 store in a bucket of the backend: a row for each node, each event and the metadata.
+"""Persists the v2 store in a backend bucket: one row per node, one per event, and one for metadata.
 
-The rows of nodes are numbered in the order of their creation. So a directory is read before its children, and
-the length of a path is not limited by the size of a database key.
+Node rows are keyed by a sequence number in creation order. As a result, a directory is read before its
+children, and the path length is not limited by the maximum database key size.
 """
 
 from __future__ import annotations

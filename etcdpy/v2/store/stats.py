@@ -1,7 +1,7 @@
-"""Counters of the operations on the v2 store, for `/v2/stats/store`.
+"""Operation counters of the v2 store, for `/v2/stats/store`.
 
-They count like etcd, including its peculiarities: a failed comparison of a delete and most attempts to change
-the root count as successes. Each member has its own counters.
+They match etcd's, including its quirks: a failed compare-and-delete and most attempts to modify the root
+count as successes. Each member has its own counters.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass
 
 @dataclass(slots=True)
 class Stats:
-    """Counters since the start of the member. Names and order are those of the JSON."""
+    """Counters since the member started. Field names and order match the JSON response."""
 
     getsSuccess: int = 0  # noqa: N815  # names of the JSON fields
     getsFail: int = 0  # noqa: N815

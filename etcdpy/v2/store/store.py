@@ -1,8 +1,8 @@
-"""The v2 store: operations on the tree of keys, each of which creates one event at the next index.
+"""The v2 store: operations on the tree of keys. Each write creates one event at the next index.
 
-Errors, their causes and the way they are counted are those of etcd. The clock is only used to report the
-remaining TTL in events. Expired keys are deleted by a request in the log, so that all members delete them at
-the same index.
+Errors, their causes and the operation counters match etcd's. The clock is only used to report the remaining
+TTL in events. Expired keys are deleted by a request in the Raft log, so that all members delete them at the
+same index.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from etcdpy.v2.store.watchers import Watcher, Watchers
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-# The directories of the membership and of the clients' keys.
+# The root directories for membership data and for client keys.
 ROOTS = ("/0", "/1")
 _READ_ONLY = frozenset(("/", *ROOTS))
 # An expiration before the year 2000 means no expiration, as in etcd.
 EXPIRE_NS_MIN = 946_684_800 * SECOND_NS
-# Each refresh of a key leaves an outdated deadline in the heap. With more of them, the heap is rebuilt.
+# Each key refresh leaves a stale deadline in the heap. Above this surplus, the heap is rebuilt.
 STALE_DEADLINES_MAX = 1000
 
 
@@ -54,7 +54,7 @@ class Store:
 
     @property
     def now_ns(self) -> int:
-        """Current time of this member in nanoseconds since 1970."""
+        """The local time in nanoseconds since the Unix epoch."""
         return self._now_ns()
 
     @property
@@ -64,7 +64,7 @@ class Store:
 
     @property
     def directories(self) -> list[Node]:
-        """Root directories except the one for members: the keys of clients, and internal data of etcd."""
+        """The root directories other than the membership directory: client keys and etcd's internal data."""
         return [node for name, node in sorted((self._root.children or {}).items()) if name != "0"]
 
     # Reading.
@@ -88,9 +88,10 @@ class Store:
         return Event(Action.GET, view, etcd_index=self.index)
 
     def watch(self, path: str, *, recursive: bool, stream: bool, since_index: int = 0) -> Watcher:
-        """Watch a path for the first event since `since_index` (0: the next event), or for all with `stream`.
+        """Watch a path for one event, or for all events if `stream` is set.
 
-        If the history contains such an event, the watcher receives only this one, as in etcd.
+        The watch starts at `since_index`, or at the next event if that is 0. If the history contains a
+        matching event, the watcher receives only that event, as in etcd.
         """
         key = normalize_path(path)
         since_index = since_index or self.index + 1
@@ -124,7 +125,7 @@ class Store:
             before = self._find_or_none(path)
             if refresh:
                 if before is None:
-                    before = self._find(path)  # raises
+                    before = self._find(path)  # raises KEY_NOT_FOUND
                 value = before.value
             prev_node = None
             if before is not None:
@@ -192,7 +193,7 @@ class Store:
         return self._replace_value(Action.COMPARE_AND_SWAP, node, new_value, expire_ns, refresh)
 
     def delete(self, path: str, *, is_dir: bool = False, recursive: bool = False) -> Event:
-        """Delete a key, or with `is_dir` an empty directory, or with `recursive` any directory."""
+        """Delete a key. `is_dir` also allows an empty directory, and `recursive` allows any directory."""
         path = normalize_path(path)
         self._check_writable(path, "delete")
         try:
@@ -236,9 +237,9 @@ class Store:
         return events
 
     def record_membership_change(self, action: Action, path: str, value: str | None = "") -> None:
-        """Publish an event for a change of the membership, which is not stored in the tree.
+        """Publish an event for a membership change without storing anything in the tree.
 
-        The value None means a directory.
+        A `value` of None means a directory.
         """
         name = {Action.SET: "sets", Action.UPDATE: "update", Action.DELETE: "delete"}.get(action, "create")
         self.stats.count(name, success=True)

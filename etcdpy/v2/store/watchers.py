@@ -1,7 +1,7 @@
-"""Watchers of the v2 store, by key, and the rules which of them receive an event.
+"""Watchers of the v2 store, indexed by key, and the rules for delivering events to them.
 
-An event goes to the watchers of its key, and to the recursive watchers of all directories above it. A path
-component that starts with `_` is hidden: watchers above it do not receive the event. When a directory is
+An event goes to the watchers of its key, and to the recursive watchers of all its ancestor directories. A
+path component that starts with `_` is hidden: watchers above it do not receive the event. When a directory is
 deleted, the watchers of all keys in it are notified.
 """
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from etcdpy.v2.store.events import Event
 
-# Queued events of a slow client. With more, the watch ends.
+# Maximum number of events queued for a slow client. The watch ends when the queue overflows.
 PENDING_EVENTS_MAX = 100
 
 
@@ -100,7 +100,7 @@ class Watchers:
     def notify_path(self, event: Event, path: str, *, is_deleted: bool = False) -> None:
         """Pass an event to the watchers of `path`.
 
-        `is_deleted` means that the event has deleted this path.
+        `is_deleted` means that the event deleted this path.
         """
         is_own = event.node.key == path
         if not is_own and is_hidden_below(path, event.node.key):
