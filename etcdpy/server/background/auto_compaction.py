@@ -1,8 +1,8 @@
 """Automatic compaction: decides when to compact the key history, and to which revision.
 
-Periodic mode keeps the history of the last retention period. It records the current revision ten times per
-check interval and compacts to the revision of one period ago. Revision mode keeps the last N revisions and
-checks every five minutes. Only the leader compacts. It proposes the compaction like a client's request.
+Periodic mode keeps the history of the last retention period. It samples the current revision ten times per
+check interval and compacts to the revision from one period ago. Revision mode keeps the last N revisions and
+checks every five minutes. Only the leader starts a compaction, which it proposes like a client request.
 """
 
 from __future__ import annotations
@@ -70,7 +70,8 @@ class AutoCompactor:
     def finished(self, now: float, revision: int, error: Exception | None) -> None:
         """Record that the proposed compaction has been applied or has failed."""
         self._is_running = False
-        if error is None or isinstance(error, Compacted):  # by a client or an earlier leader
+        # Already compacted by a client or an earlier leader
+        if error is None or isinstance(error, Compacted):
             self._compacted = revision
             self._log.info("completed auto compaction", revision=revision)
         else:

@@ -1,7 +1,7 @@
-"""Sends entries from the write-ahead log to followers that lag behind the log in memory.
+"""Sends entries from the WAL to followers that need entries no longer held in memory.
 
-That costs much less than a snapshot of a large database, and the follower keeps serving its clients. A
-follower whose entries are not in the write-ahead log either gets a snapshot.
+This is much cheaper than a snapshot of a large database, and the follower keeps serving its clients. If the
+WAL does not have the entries either, the follower gets a snapshot.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class _Follower:
-    """The reader for one follower, and index and term of the last entry that it has read."""
+    """The WAL reader for one follower, with the index and term of the last entry read."""
 
     def __init__(self, reader: EntryReader) -> None:
         self.reader = reader
@@ -27,7 +27,7 @@ class _Follower:
 
 
 class CatchUp:
-    """The job that reads compacted entries for raft. One step sends one message to one follower."""
+    """The job that reads compacted entries from the WAL for Raft. Each step sends one message."""
 
     def __init__(self, member: Member, storage: RaftStorage) -> None:
         self._member = member
@@ -36,7 +36,7 @@ class CatchUp:
         self._job = member.scheduler.job("catch_up", self._step, member.node.lagging_followers.__len__)
 
     def wake(self) -> None:
-        """Start the job, because raft waits for compacted entries."""
+        """Start the job. Called when Raft needs compacted entries."""
         self._job.wake()
 
     def _step(self) -> bool:
@@ -60,9 +60,11 @@ class CatchUp:
         follower = self._followers.get(follower_id)
         if follower is None:
             follower = self._followers[follower_id] = _Follower(self._storage.entry_reader())
-        # A message also contains the term of the entry before its first.
+        # A message includes the term of the preceding entry, so read that entry too unless its term is
+        # cached.
         low = previous + 1 if follower.index == previous else previous
-        # Compacted entries are committed. At an index that is not saved, the log may have a replaced entry.
+        # Compacted entries are committed, but beyond `saved_index` the WAL may still hold an overwritten
+        # entry.
         high = min(node.first_index - 1, node.saved_index)
         if low > high:
             raise EntryUnavailable(f"entry {low} is not saved yet")

@@ -1,12 +1,12 @@
-"""Updates of the cluster version: the lowest version of all members, or the target of a downgrade.
+"""Maintains the cluster version: the lowest version of all members, or the target of a downgrade.
 
-Every few seconds the leader requests the versions of all members and proposes a new cluster version if it has
+Every few seconds, the leader fetches the versions of all members and proposes a new cluster version if it has
 changed. It ends a downgrade when all members run the target release. If a member does not respond, the
-cluster version stays as it is. Only a cluster without a version gets the lowest one of the members that
-respond.
+cluster version is left unchanged. A cluster that has no version yet gets the lowest version among the members
+that respond.
 
-A leader of etcd 3.5.1 announces the version in a form that members of 3.7 ignore. So while members of 3.5 can
-be in the cluster, each new leader announces the version once more, even if it has not changed.
+An etcd 3.5.1 leader announces the version in a form that 3.7 members ignore. While the cluster may contain
+3.5 members, each new leader therefore announces the version again, even if it has not changed.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ CHECK_INTERVAL_S = 4.0
 
 
 class PeerVersions(Protocol):
-    """Requests the versions of the other members."""
+    """Fetches the versions of the other members."""
 
     def fetch_versions(self, done: Callable[[Mapping[int, Version | None]], None]) -> None:
-        """Call `done` with the version of each other member, None for those that did not respond."""
+        """Call `done` with each peer's version, or None for a peer that did not respond."""
 
 
 class VersionMonitor:
@@ -48,11 +48,11 @@ class VersionMonitor:
         self._known: Version | None = None
 
     def tick(self, now: float) -> None:
-        """Start the checks that are due. Called once in a heartbeat interval."""
+        """Start the checks that are due. Called once per heartbeat interval."""
         version = self._member.state.membership.cluster_version
         if version != self._known and version is not None:
             self._known = version
-            # Scripts wait for this log line of etcd.
+            # Scripts wait for this etcd log line.
             self._member.log.info("enabled capabilities for version", **{"cluster-version": version.short})
         if not self._member.is_leader:
             self._due_at = 0.0

@@ -1,4 +1,4 @@
-"""Runs the compactions of the store as a job, and proposes the automatic ones."""
+"""Runs store compactions as a scheduler job, and proposes automatic compactions."""
 
 from __future__ import annotations
 
@@ -15,17 +15,18 @@ if TYPE_CHECKING:
     from etcdpy.server.platform import Timer
     from etcdpy.server.proposals import Result
 
-# With more operations than this waiting to be written, a compaction waits for a flush before its next step.
+# With more unflushed operations than this, a compaction waits for a flush before its next step.
 COMPACTION_OPERATIONS_MAX = 10_000
-# A compaction waits this long for reads that still need what it removes; then they fail. Otherwise a client
-# that stops reading would keep the database growing.
+# How long a compaction waits for reads that still need the compacted revisions. After that, those reads fail.
+# Without this limit, a client that stops reading would keep the database growing.
 COMPACTION_HOLD_S_MAX = 60.0
-# It does not wait at all once the data fills this share of the quota: writes are more important.
+# A compaction does not wait for reads once the data fills this fraction of the quota, because writes take
+# priority.
 COMPACTION_HOLD_QUOTA_SHARE = 0.8
 
 
 class Compactions:
-    """Removes the records of compacted revisions, `--compaction-batch-limit` in each step."""
+    """Removes the records of compacted revisions, up to `--compaction-batch-limit` per step."""
 
     def __init__(self, member: Member, timer: Timer) -> None:
         self._member = member
@@ -40,7 +41,7 @@ class Compactions:
         self.resume()
 
     def resume(self) -> None:
-        """Start or continue the removal of records, if a compaction is waiting for that."""
+        """Start or continue removing records if a compaction is pending."""
         if (self._member.state.store.compactor.is_pending or self._callbacks) and not self._is_sleeping:
             self._job.wake()
 
@@ -52,7 +53,7 @@ class Compactions:
             done()
 
     def tick(self, now: float) -> None:
-        """Continue a compaction that had to wait. On the leader, propose one if it is due."""
+        """Resume a delayed compaction. On the leader, propose an automatic compaction if one is due."""
         self.resume()
         member = self._member
         revision = self._automatic.due(now, member.state.store.revision) if member.is_leader else None
@@ -65,7 +66,7 @@ class Compactions:
         member.propose_as_leader("compaction", pb.CompactionRequest(revision=revision), compacted)
 
     def _backlog(self) -> int:
-        """Return the number of revisions that are compacted, but may still have records to be removed."""
+        """Return the number of compacted revisions whose records may not have been removed yet."""
         compactor = self._member.state.store.compactor
         return max(compactor.revision, 0) - max(compactor.finished_revision, 0)
 
@@ -75,7 +76,7 @@ class Compactions:
         if self._started_at is None:
             self._started_at = began
         if state.store.compactor.pauses:
-            return False  # the next tick tries again
+            return False  # the next tick retries
         if state.applier.is_busy or self._waits_for_reads(began):
             return False
         removals_max = member.background.space.volumes.removals_max
@@ -100,7 +101,7 @@ class Compactions:
 
     def _continue(self, error: BackendError | None) -> None:
         self._is_sleeping = False
-        if error is None:  # otherwise the member ends, or a snapshot replaces the store
+        if error is None:  # on error, the member is exiting or a snapshot is replacing the store
             self.resume()
 
     def _finish(self, started_at: float) -> None:
@@ -113,7 +114,7 @@ class Compactions:
             done()
 
     def _waits_for_reads(self, now: float) -> bool:
-        """Return whether the compaction has to wait for reads in progress. If it cannot, they fail."""
+        """Return whether the compaction must wait for running reads. Fail the reads if it cannot wait."""
         state = self._member.state
         if not state.store.compactor.is_held:
             self._held_since = None

@@ -1,15 +1,15 @@
-"""Corruption checks: compare hashes of the data of all members, and raise the CORRUPT alarm if they differ.
+"""Corruption checks: compare the members' data hashes, and raise the CORRUPT alarm if they differ.
 
 There are three checks, as in etcd:
 
-- `--corrupt-check-time`: the leader periodically hashes all keys at a revision and compares the hash with
-  those of the other members at the same revision.
-- Feature gate CompactHashCheck: the leader compares the hashes of compactions, because all members compact at
-  the same revisions. Each member computes such a hash once, when it is first requested.
-- Feature gate InitialCorruptCheck: a member with data compares its hash before it starts. If it differs, the
-  member does not start.
+- `--corrupt-check-time`: the leader periodically hashes all keys at a revision and compares the result with
+  its peers' hashes at the same revision.
+- Feature gate CompactHashCheck: the leader compares compaction hashes, since all members compact at the same
+  revisions. Each member computes such a hash once, when it is first requested.
+- Feature gate InitialCorruptCheck: a member with existing data compares its hash with its peers' at startup,
+  and refuses to start if they differ.
 
-Members that do not respond or have compacted at another revision are ignored.
+Members that do not respond, or that have a different compact revision, are ignored.
 """
 
 from __future__ import annotations
@@ -38,20 +38,20 @@ class PeerHash:
 
 
 class PeerHashes(Protocol):
-    """Requests hashes of the other members."""
+    """Fetches hashes from the other members."""
 
     def fetch_hashes(self, revision: int, done: Callable[[Mapping[int, PeerHash | None]], None]) -> None:
-        """Call `done` with HashKV of each other member at a revision, None for those that did not respond."""
+        """Call `done` with each peer's HashKV at a revision, or None for a peer that did not respond."""
 
 
 class DataInconsistent(Exception):
-    """The data of this member differs from that of its peers at the same revision. The text is etcd's."""
+    """This member's data differs from its peers' at the same revision. The message matches etcd's."""
 
 
 def check_before_start(
     member: Member, peers: PeerHashes, hashing: Hashing, done: Callable[[Exception | None], None]
 ) -> None:
-    """Compare this member's hash with those of the others. Call `done` with the error, or None."""
+    """Compare this member's hash with its peers' hashes. Call `done` with the error, or None."""
 
     def hashed(ours: HashKV | None, error: Exception | None) -> None:
         if ours is None:
@@ -90,10 +90,10 @@ class CorruptionMonitor:
         )
         self._due_at = self._compact_due_at = 0.0
         self._is_checking = False
-        self._checked_revision = 0  # of the newest compaction whose check had a result
+        self._checked_revision = 0  # revision of the newest compaction with a conclusive check
 
     def tick(self, now: float) -> None:
-        """Start the check that is due. Called once in a heartbeat interval."""
+        """Start a check if one is due. Called once per heartbeat interval."""
         if self._is_checking or not self._member.is_leader:
             return
         if self._interval_s:
@@ -108,7 +108,7 @@ class CorruptionMonitor:
                 self._compact_due_at = now + self._compact_interval_s
                 self._check_compactions()
 
-    # Check of all keys.
+    # Periodic check of all keys.
 
     def _check_all(self) -> None:
         self._is_checking = True
@@ -124,7 +124,7 @@ class CorruptionMonitor:
 
     def _request_hashes(self, before: HashKV) -> None:
         def answered(hashes: Mapping[int, PeerHash | None]) -> None:
-            # After this, everything that the others may have applied has been applied here, too.
+            # Wait until this member has applied every entry that its peers may have applied.
             self._member.confirm_read(lambda error: confirmed(error, hashes))
 
         def confirmed(error: Exception | None, hashes: Mapping[int, PeerHash | None]) -> None:
@@ -145,14 +145,14 @@ class CorruptionMonitor:
                 self._raise_alarm(member_id, ours.revision)
                 return
 
-    # Check of the hashes from compactions.
+    # Compaction hash check.
 
     def _check_compactions(self) -> None:
         revisions = self._member.state.store.compactor.hashes.comparable_revisions
         self._check_newest([revision for revision in revisions if revision > self._checked_revision])
 
     def _check_newest(self, revisions: list[int]) -> None:
-        """Compare the last of these compactions. If a member has no hash of it, try the one before."""
+        """Compare the hashes of the newest of these compactions. If a peer lacks it, try the next older."""
         self._is_checking = bool(revisions) and self._member.is_leader
         if not self._is_checking:
             return
@@ -170,7 +170,7 @@ class CorruptionMonitor:
         self._hashing.hash_kv(revisions[-1], hashed)
 
     def _compare_compaction(self, ours: HashKV, hashes: Mapping[int, PeerHash | None]) -> bool:
-        """Raise alarms for the members that differ. Return whether any differs, or all were compared."""
+        """Raise alarms for mismatching members. Return True on a mismatch or if all peers were compared."""
         comparable = {
             member_id: theirs.hash
             for member_id, theirs in hashes.items()
@@ -193,7 +193,7 @@ class CorruptionMonitor:
         return True
 
     def _raise_alarms(self, by_hash: Mapping[int, list[int]], members: int, revision: int) -> None:
-        """Raise an alarm for each member whose hash is not that of the majority."""
+        """Raise an alarm for each member whose hash differs from the majority's."""
         quorum = members // 2 + 1
         majority = next((digest for digest, ids in by_hash.items() if len(ids) >= quorum), None)
         if majority is None:

@@ -1,4 +1,4 @@
-"""Defragmentation of the backend, with etcd's log lines, because maintenance scripts wait for them."""
+"""Defragments the backend and writes the same log lines as etcd, which maintenance scripts wait for."""
 
 from __future__ import annotations
 

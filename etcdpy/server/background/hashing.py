@@ -1,4 +1,4 @@
-"""Hashing of a member's data for `Hash` and `HashKV`, in short steps between other work."""
+"""Hashes a member's data for `Hash` and `HashKV`, in short steps interleaved with other work."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 
     Done = Callable[[Any, Exception | None], None]
 
-# Hashes that may wait to be computed. Several callers of the same hash count once.
+# Maximum number of queued hash requests. Identical requests count as one.
 WAITING_MAX: Final = 64
 
 
 class _Request:
-    """A requested hash and its callers."""
+    """A queued hash request and the callbacks that wait for it."""
 
     def __init__(self, name: tuple[str, int], store: Store, start: Callable[[], HashJob[object]]) -> None:
         self.name = name
@@ -41,9 +41,9 @@ class Hashing:
         self._job = member.scheduler.job("hashes", self._step, self._waiting.__len__)
 
     def hash_kv(self, revision: int, done: Callable[[HashKV | None, Exception | None], None]) -> None:
-        """Compute HashKV at a revision, or at the current one if it is 0.
+        """Compute HashKV at a revision, or at the current revision if `revision` is 0.
 
-        At the revision of a recent compaction, it is the hash of that compaction, as in etcd.
+        For the revision of a recent compaction, the result is that compaction's hash, as in etcd.
         """
         store = self._member.state.store
         compactor = store.compactor
@@ -55,14 +55,14 @@ class Hashing:
         is_compaction = compactor.hashes.find(revision) is not None
 
         def start() -> HashJob[HashKV]:
-            # The hash of a compaction may have been dropped while the request has waited.
+            # The compaction's hash may have been dropped while the request was queued.
             job = compactor.hash_job(revision, store.rows_max) if is_compaction else None
             return job or store.hash_kv_job(computed_at)
 
         self._add(_Request(("compaction" if is_compaction else "HashKV", computed_at), store, start), done)
 
     def hash(self, done: Callable[[int | None, Exception | None], None]) -> None:
-        """Flush the backend, then hash all of its data that snapshots contain."""
+        """Flush the backend, then hash all the data that a snapshot would contain."""
         store = self._member.state.store
         backend = store.backend
 
@@ -89,7 +89,7 @@ class Hashing:
             self._job.wake()
 
     def _step(self) -> bool:
-        """Do a step of the first waiting hash. Return whether there is more to do."""
+        """Run one step of the oldest queued hash. Return whether work remains."""
         if not self._waiting:
             return False
         request = self._waiting[0]

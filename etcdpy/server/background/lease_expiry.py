@@ -1,4 +1,4 @@
-"""The leader's work on leases: revokes those that have expired, and proposes checkpoints."""
+"""Lease maintenance on the leader: revokes expired leases and proposes checkpoints."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.proposals import Result
 
-# Revocations that are proposed and not applied yet. Writes of clients wait behind them.
+# Maximum number of revocations in flight, because client writes queue behind them.
 REVOKES_MAX = 1024
-# Deadlines are checked at least so often, also with a longer heartbeat interval.
+# Maximum interval between lease expiry checks, even if the heartbeat interval is longer.
 CHECK_INTERVAL_S_MAX = 0.1
 
 
@@ -30,20 +30,22 @@ class LeaseExpiry:
         self._checks_per_tick = math.ceil(heartbeat_s / CHECK_INTERVAL_S_MAX)
         self._interval_s = heartbeat_s / self._checks_per_tick
         self._ticked_at = self._checked_at = self._checked_before = 0.0
-        # Without this gate, forwarded renewals wait for the entries that were committed before they arrived.
+        # Without this feature gate, a forwarded renewal waits until all previously committed entries are
+        # applied.
         self._renews_at_once = member.config.features["FastLeaseKeepAlive"]
-        # The latest check whose committed entries are applied: now, at the last check, and at the one before.
+        # Time of the latest check for which all entries committed by then are applied. The three values hold
+        # this time as of now, as of the last check, and as of the check before that.
         self._applied_until = self._served_until = self._served_before = 0.0
         self._was_confirmed = True
         self._job = member.scheduler.job("leases", self._step, self._backlog)
 
     def tick(self, now: float) -> None:
-        """Look for expired leases and due checkpoints. Called once in a heartbeat interval."""
+        """Check for expired leases and due checkpoints. Called once per heartbeat interval."""
         self._ticked_at = now
         self._check(now, self._checks_per_tick)
 
     def _check(self, ticked_at: float, checks_left: int) -> None:
-        """Measure stalls and wake the job. Repeats itself until the next tick."""
+        """Measure stalls and wake the job. Reschedules itself until the next tick."""
         member = self._member
         if ticked_at != self._ticked_at or member.is_stopped:
             return
@@ -57,7 +59,7 @@ class LeaseExpiry:
         if not lessor.is_primary:
             self._was_confirmed = True
             return
-        # Without recent contact to a quorum, renewals wait for one.
+        # Renewals are blocked while the leader has had no recent contact with a quorum.
         is_confirmed = member.quorum_contact.is_recent()
         blocked_s = 0.0 if is_confirmed or self._was_confirmed else now - self._checked_before
         self._was_confirmed = is_confirmed
@@ -74,9 +76,9 @@ class LeaseExpiry:
         return len(self._revoking) + self._member.state.lessor.unqueued
 
     def _step(self) -> bool:
-        """Revoke some of the leases that had already expired at the check before the last one.
+        """Revoke a batch of leases that had already expired two checks ago.
 
-        Renewals that arrived before that check have been served since then, even if the process was paused.
+        Any renewal that arrived before then has been processed by now, even if the process was paused.
         """
         member = self._member
         if not member.is_leader:
@@ -90,9 +92,9 @@ class LeaseExpiry:
         return can_revoke or has_checkpoints or lessor.unqueued > 0
 
     def _checkpoint_leases(self) -> bool:
-        """Propose the remaining time of some leases, so that a new leader does not start with their full TTL.
+        """Propose the remaining TTL of some leases, so that a new leader does not reset them to full TTL.
 
-        Return whether that could continue at once.
+        Return whether more checkpoint work can be done immediately.
         """
         if self._is_checkpointing:
             return False

@@ -14,11 +14,11 @@ if TYPE_CHECKING:
 
 
 class Publishing:
-    """Proposes the attributes of a member until that succeeds.
+    """Proposes a member's attributes, retrying until the proposal succeeds.
 
     Attributes:
-        is_published: whether the cluster knows the name and client URLs of this member.
-        on_published: called when it does.
+        is_published: whether this member's name and client URLs have been applied.
+        on_published: called when `is_published` becomes true.
     """
 
     def __init__(self, member: Member) -> None:
@@ -29,7 +29,7 @@ class Publishing:
         self.on_published: Callable[[], None] = lambda: None
 
     def maybe_publish(self) -> None:
-        """Propose the attributes, if there is a leader and that is still necessary."""
+        """Propose the attributes if there is a leader and they are not yet published or in flight."""
         member = self._member
         if self.is_published or self._is_publishing or not member.leader_id:
             return
@@ -38,7 +38,7 @@ class Publishing:
         self.propose(lambda result: self._published(attempt, result))
 
     def propose(self, done: Callable[[Result], None]) -> None:
-        """Propose the attributes. That may be repeated at any time."""
+        """Propose the attributes. This is idempotent."""
         member = self._member
         request = ClusterMemberAttrSetRequest(member_ID=member.member_id)
         request.member_attributes.name = member.config.name
@@ -46,7 +46,7 @@ class Publishing:
         member.propose_internal("cluster_member_attr_set", request, done)
 
     def forget_attempt(self) -> None:
-        """Stop waiting for the last proposal. A received snapshot may contain it, so it would time out."""
+        """Abandon the pending proposal. If a received snapshot includes it, waiting would only time out."""
         self._is_publishing = False
         self._attempts += 1
 

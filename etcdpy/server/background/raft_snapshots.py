@@ -1,4 +1,4 @@
-"""Writes raft snapshots, and removes the entries that they cover from the log in memory."""
+"""Writes Raft snapshots and removes the entries that they cover from the in-memory log."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Limits
 
-# When the log in memory is larger, a raft snapshot is written and the older half of the log is removed.
+# Above this size of the in-memory log, a Raft snapshot is written and the older half of the log is dropped.
 LOG_BYTES_MAX = 64 << 20
-# The same limit while a connected follower still needs the older half.
+# Size limit of the in-memory log while a connected follower still needs its older half.
 LOG_BYTES_MAX_FOR_FOLLOWERS = 256 << 20
-# How long the log is kept after a follower has received a snapshot, because it needs the entries after it.
+# How long the log is retained after sending a snapshot, because the follower needs the subsequent entries.
 LOG_KEPT_AFTER_SNAPSHOT_S = 30.0
 
 
@@ -54,8 +54,9 @@ class RaftSnapshots:
     def maybe_snapshot(self) -> None:
         """Start a snapshot if enough entries or bytes have been applied since the last one.
 
-        Raft must know about all applied entries. While a snapshot of the leader is unsaved, raft would return
-        that one, and saving it from here would release the log before it is known to be committed.
+        All applied entries must have been reported to Raft first. No snapshot starts while one from the
+        leader is unsaved: Raft would return that one, and saving it here would release the log before the
+        snapshot is known to be committed.
         """
         if self._is_snapshotting:
             return
@@ -68,10 +69,10 @@ class RaftSnapshots:
             self._snapshot()
 
     def trim_log(self) -> None:
-        """Remove the log's old files before `--max-wals` would, because their volume is short of space.
+        """Remove old WAL segments earlier than `--max-wals` would, because disk space is low.
 
-        Only a saved snapshot releases a file, so one is written as soon as it would. Followers that lag
-        behind the remaining log get the database instead.
+        Only a saved snapshot releases a segment, so a snapshot is written as soon as it would release one.
+        Followers that need the removed entries get a database snapshot instead.
         """
         member, storage = self._member, self._storage
         job = None if self._is_trimming else storage.trim_job()
@@ -81,7 +82,7 @@ class RaftSnapshots:
                 self._trimmed(None)
         is_useful = member.config.max_wals and 0 < storage.releasing_index <= member.applied_index
         self._is_wanted_for_space = bool(is_useful) and not self._is_snapshotting
-        # Otherwise a save is in progress, and `maybe_snapshot` is called at its end.
+        # If the indexes differ, a save is in progress, and `maybe_snapshot` is called when it ends.
         if member.node.applied == member.applied_index:
             self.maybe_snapshot()
 
@@ -133,9 +134,9 @@ class RaftSnapshots:
         self._snapshot_at_bytes = max(LOG_BYTES_MAX, member.node.log_bytes + LOG_BYTES_MAX // 2)
 
     def _compact_log(self, covered: int) -> None:
-        """Remove entries from memory that are in the snapshot at `covered`, except for the last ones.
+        """Drop the in-memory entries covered by the snapshot at `covered`, except the most recent ones.
 
-        Followers that lag a little receive those instead of the whole database.
+        Slightly lagging followers receive those entries instead of the whole database.
         """
         member, node = self._member, self._member.node
         is_too_large = node.log_bytes > LOG_BYTES_MAX_FOR_FOLLOWERS
@@ -166,7 +167,7 @@ class RaftSnapshots:
         )
 
     def _is_log_needed(self) -> bool:
-        """Return whether a follower receives a snapshot, or has just done so and needs the next entries."""
+        """Return whether a follower is receiving a snapshot, or just got one and needs the next entries."""
         member, sent_at = self._member, self._member.snapshot_sent_at
         return member.outgoing_snapshots > 0 or (
             sent_at is not None and member.clock() - sent_at < LOG_KEPT_AFTER_SNAPSHOT_S

@@ -1,7 +1,7 @@
-"""Starts the background tasks of a member after each tick and after each applied batch of entries.
+"""Runs a member's background tasks after each tick and after each applied batch of entries.
 
-The tasks are in the other modules of this package. Those whose work grows with the data are jobs of the
-scheduler (`server.scheduler`).
+The tasks are implemented in the other modules of this package. Tasks whose work grows with the amount of data
+run as scheduler jobs (`server.scheduler`).
 """
 
 from __future__ import annotations
@@ -25,21 +25,22 @@ if TYPE_CHECKING:
     from etcdpy.server.proposals import Result
     from etcdpy.server.space.space import Space
 
-# With more operations than this behind the flush in progress, the backend is overloaded and new writes wait.
+# With more operations than this queued behind the running flush, the backend is overloaded and new writes
+# wait.
 OVERLOAD_OPERATIONS = 400_000
 
 
 class LogObserver(Protocol):
-    """A task of another package that reads the applied entries from raft's log: the archiver of backups."""
+    """An observer that reads applied entries from the Raft log. The backup archiver implements this."""
 
     def entries_applied(self) -> None:
-        """Called after each batch."""
+        """Called after each batch of entries is applied."""
 
     def log_compacting(self) -> None:
-        """Called before applied entries are removed from the log in memory."""
+        """Called before applied entries are removed from the in-memory log."""
 
     def tick(self, now: float) -> None:
-        """Called once in a heartbeat interval."""
+        """Called once per heartbeat interval."""
 
 
 class BackgroundTasks:
@@ -72,7 +73,7 @@ class BackgroundTasks:
         self._snapshots = RaftSnapshots(member, storage, disk, platform.limits)
 
     def tick(self, now: float) -> None:
-        """Run the periodic tasks. Called once in a heartbeat interval."""
+        """Run the periodic tasks. Called once per heartbeat interval."""
         member = self._member
         self.publishing.maybe_publish()
         member.history.tick(now)
@@ -94,13 +95,15 @@ class BackgroundTasks:
             self.observer.tick(now)
         self._maybe_flush(now)
         backend = member.state.backend
-        # On a full volume the alarm stops the writes, and it has to be proposed.
+        # Skip backpressure on a full volume: the NOSPACE alarm blocks writes, and its own proposal must get
+        # through.
         member.is_overloaded = backend.open_operations > OVERLOAD_OPERATIONS and backend.lack_of_room is None
 
     def entries_applied(self) -> None:
         """Run the tasks that depend on applied entries. Called after each batch."""
         if not self.publishing.is_published:
-            self.publishing.maybe_publish()  # after the first entry of a new leader: clients wait for it
+            # Publish right after a new leader's first entry, as clients are waiting
+            self.publishing.maybe_publish()
         if self.observer is not None:
             self.observer.entries_applied()
         self._maybe_flush(self._member.clock())
@@ -109,7 +112,7 @@ class BackgroundTasks:
             self.compactions.resume()
 
     def leader_found(self) -> None:
-        """Publish this member soon, because the start of the server waits for it."""
+        """Schedule publishing this member's attributes, because server startup waits for that."""
         if not self.publishing.is_published:
             self.call_later(0, self._publish_soon)
 
@@ -119,7 +122,7 @@ class BackgroundTasks:
             self._versions.tick(self._member.clock())
 
     def state_replaced(self) -> None:
-        """Continue the unfinished work of a received snapshot."""
+        """Resume publishing and any pending compaction after a snapshot has replaced the state."""
         self.publishing.forget_attempt()
         self.leader_found()
         self.compactions.resume()
@@ -127,11 +130,12 @@ class BackgroundTasks:
     def _maybe_flush(self, now: float) -> None:
         backend = self._member.state.backend
         if backend.failure is not None:
-            # The unwritten batch would grow without limit. The log contains everything, so nothing is lost.
+            # Exit, or the unflushed batch would grow without limit. Nothing is lost, because the WAL has
+            # every entry.
             self._member.fail("failed to write the backend", backend.failure)
         elif backend.should_flush(now):
             backend.flush()
 
 
 def _ignore(result: Result) -> None:
-    """Callback for proposals that nothing waits for."""
+    """Callback for proposals whose result is not needed."""

@@ -1,4 +1,4 @@
-"""Runs the scans of `etcdpyctl usage` and the console as a job, in short steps between other work."""
+"""Runs the scans for `etcdpyctl usage` and the console in short steps, as a scheduler job."""
 
 from __future__ import annotations
 
@@ -19,12 +19,14 @@ if TYPE_CHECKING:
     from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest
     from etcdpy.server.member import Member
 
-# These scans take turns, so that a small prefix does not wait for a large one. Each needs up to 4 MiB.
+# Maximum number of concurrent scans. They run round-robin, so that a small prefix does not wait for a large
+# one. Each needs up to 4 MiB.
 RUNNING_MAX: Final = 4
-# Scans that wait for their start. Callers with equal requests share one.
+# Maximum number of queued scans. Identical requests share one scan.
 WAITING_MAX: Final = 64
 STEPS_PER_PROGRESS: Final = 256
-# A volume is nearly full with less free space than this share, or than a segment of the log and a reserve.
+# A volume counts as nearly full if its free space is below this fraction, or below one WAL segment plus a
+# reserve.
 FREE_SHARE_MIN: Final = 0.05
 FREE_BYTES_MIN: Final = 80 << 20
 FREE_BYTES_PLENTY: Final = 1 << 30
@@ -35,13 +37,13 @@ class UsageCaller(Protocol):
 
     @property
     def is_gone(self) -> bool:
-        """Whether the call has ended. A scan ends with its last caller."""
+        """Whether the RPC has ended. A scan stops when it has no callers left."""
 
     def progress(self, scanned_keys: int) -> None:
-        """Called from time to time while the scan runs."""
+        """Called periodically while the scan runs."""
 
     def finish(self, result: UsageReport | Exception) -> None:
-        """Called at the end of the scan, unless the caller is gone."""
+        """Called at the end of the scan, unless `is_gone` is true."""
 
 
 class _Scan:
@@ -56,7 +58,7 @@ class _Scan:
         self.compacted_at_start = 0
 
     def has_callers(self) -> bool:
-        """Drop the callers that are gone, and return whether any are left."""
+        """Drop the callers whose RPC has ended, and return whether any are left."""
         self.callers = [caller for caller in self.callers if not caller.is_gone]
         return bool(self.callers)
 
@@ -73,7 +75,7 @@ class UsageScans:
     def add(self, request: UsageRequest, caller: UsageCaller) -> None:
         """Start a scan for a valid request. Raises TooManyRequests."""
         self._waiting = deque(scan for scan in self._waiting if scan.has_callers())
-        # A running scan is not shared: it would miss what the caller has changed just before.
+        # Do not share a running scan: it could miss the caller's most recent writes.
         equal = next((scan for scan in self._waiting if scan.request == request), None)
         if equal is not None:
             equal.callers.append(caller)
@@ -87,7 +89,7 @@ class UsageScans:
         return len(self._running) + len(self._waiting)
 
     def _step(self) -> bool:
-        """Do a step of the scan whose turn it is. Return whether there is more to do."""
+        """Run one step of the next scan in round-robin order. Return whether work remains."""
         if self._waiting and len(self._running) < RUNNING_MAX:
             scan = self._waiting.popleft()
             scan.compacted_at_start = self._member.state.store.compactor.finished_revision
@@ -99,7 +101,7 @@ class UsageScans:
         return self._backlog() > 0
 
     def _continue(self, scan: _Scan) -> bool:
-        """Do a step of a scan, and pass on its progress or its result. Return whether it continues."""
+        """Run one step of a scan and report its progress or result. Return whether it is unfinished."""
         result: UsageReport | Exception
         try:
             if scan.reader.step(self._member.state.store):

@@ -1,9 +1,9 @@
 """Schedules the delivery of watch events: immediately, or in batches if the clients cannot keep up.
 
-One response with ten events costs a client much less than ten responses. So if revisions arrive faster than
-the clients can read them one by one, the next ones are delayed and delivered together. The delay depends on
-the number of responses that were just sent. Up to the limit there is no delay: 4000 revisions per second with
-a hundred watchers, 400 with a thousand.
+One response with ten events costs a client much less than ten responses. If revisions arrive faster than the
+clients can read them one by one, later revisions are delayed and delivered together. The delay is
+proportional to the number of responses just sent. There is no delay below 4000 revisions per second with 100
+watchers, or 400 per second with 1000 watchers.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.platform import Timer
 
-# Time for sending and reading one response, measured with server and clients on the same two processors.
+# Time to send and read one response, measured with the server and the clients sharing two CPUs.
 RESPONSE_S = 0.000_002_5
-# Delay per response that was sent, and its maximum, which is reached with a thousand watchers.
+# Delay per response sent, and the maximum delay (reached with 1000 watchers).
 PAUSE_S_PER_RESPONSE = 0.000_02
 PAUSE_S_MAX = 0.02
 
@@ -32,7 +32,7 @@ class WatchDelivery:
         self._is_scheduled = False
         self._measured_responses = 0
         self._measured_events = 0
-        hub = member.state.hub  # it stays the same when a snapshot is received
+        hub = member.state.hub  # the hub is kept when a snapshot replaces the state
         hub.on_unsynced = member.scheduler.job("watches", self._catch_up, lambda: hub.slow_watchers).wake
 
     def deliver(self) -> None:
@@ -47,7 +47,7 @@ class WatchDelivery:
             self._timer.call_later(pause_s, self._flush)
 
     def _catch_up(self) -> bool:
-        """Send events to some of the watchers that are behind. Return whether there are more."""
+        """Send events to a batch of unsynced watchers. Return whether any remain."""
         started = self._member.clock()
         has_more = self._member.state.hub.catch_up()
         self._measure(started)
@@ -62,7 +62,7 @@ class WatchDelivery:
             member.metrics.watching.intervals_s.observe((member.clock() - started) / ended, ended)
 
     def _measure(self, started: float) -> None:
-        """Record the duration of the responses that were sent since the last call."""
+        """Record the send duration for the responses delivered since the last measurement."""
         hub = self._member.state.hub
         responses = hub.delivered_responses - self._measured_responses
         events = hub.delivered_events - self._measured_events

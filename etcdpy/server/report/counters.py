@@ -1,7 +1,7 @@
-"""Counters and durations of a member: applied requests, proposals, reads, watch responses, failures.
+"""A member's counters and latency histograms: applied requests, proposals, reads, watches, failures.
 
-Applying a request takes microseconds, so requests are not timed one by one. They are timed by the batch of
-committed entries, and each request counts with an equal share of the batch's duration.
+Applying a request takes microseconds, so requests are not timed individually. Each batch of committed entries
+is timed, and its duration is divided equally among its requests.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ REQUEST_BOUNDS: Final = doubling(0.001, 14)
 
 
 class RequestTimes:
-    """Durations from the arrival of requests at this member to their results, by kind and success.
+    """Request latencies on this member, from arrival to result, by kind and success.
 
     The kind is a field name of InternalRaftRequest, "range" or "readonly_txn".
     """
@@ -36,11 +36,11 @@ class RequestTimes:
         self.histograms[kind, success].observe(seconds)
 
     def answered(self, kind: str, started_at: float) -> None:
-        """Count a proposal at the end of its batch, so that the clock is read once for all of them."""
+        """Queue a finished proposal for `batch_ended`, which reads the clock once for the whole batch."""
         self._started_at[kind].append(started_at)
 
     def batch_ended(self, now: float) -> None:
-        """Count the proposals of a batch."""
+        """Record the latencies of the proposals that finished in this batch."""
         for kind, starts in self._started_at.items():
             if starts:
                 histogram = self.histograms[kind, True]
@@ -50,7 +50,7 @@ class RequestTimes:
 
 
 class ReadTimes:
-    """Durations of ranges, without the time in which they wait for a quorum or in a queue."""
+    """Durations of range reads, excluding time spent waiting for a quorum or in a queue."""
 
     def __init__(self) -> None:
         self.succeeded_s = Histogram(_APPLY_BOUNDS)
@@ -62,12 +62,12 @@ class ReadTimes:
 
 
 class WatchTimes:
-    """Durations of sending on watch streams, in seconds.
+    """Send durations on watch streams, in seconds.
 
     Attributes:
         controls_s: responses to create and cancel requests.
         responses_s: responses with events or a revision.
-        events_s: the same, divided by the number of events.
+        events_s: like `responses_s`, but divided by the number of events.
         intervals_s: finding the watchers that are due for a progress response, per stream and interval.
     """
 
@@ -78,17 +78,17 @@ class WatchTimes:
         self.intervals_s = Histogram(REQUEST_BOUNDS)
 
     def responded(self, seconds: float, responses: int = 1, events: int = 0) -> None:
-        """Count responses that were sent together, each with an equal share of the duration."""
+        """Record responses that were sent together, dividing the duration equally among them."""
         self.responses_s.observe(seconds / responses, responses)
-        # etcd counts infinity for a response without events, which makes the sum useless.
+        # Count at least one event per response. etcd divides by zero here, which makes its sum infinite.
         self.events_s.observe(seconds / max(events, responses), responses)
 
 
 class MemberMetrics:
-    """Everything that a member counts from its start.
+    """All counters and histograms of a member since it started.
 
     Attributes:
-        applied: durations of applying requests, by kind and success.
+        applied: apply durations, by request kind and success.
     """
 
     def __init__(self) -> None:
@@ -126,6 +126,6 @@ class MemberMetrics:
         self.requests.batch_ended(now)
 
     def range_ended(self, arrived: float, began: float, now: float, *, success: bool = True) -> None:
-        """Count a Range that arrived and began at these times."""
+        """Record the latency of a Range, given when it arrived and when it began executing."""
         self.reads.observe(now - began, success=success)
         self.requests.observe("range", now - arrived, success=success)

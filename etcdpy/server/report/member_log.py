@@ -1,7 +1,7 @@
-"""Log lines of `Member`.
+"""The log lines of `Member`.
 
-They are in a module of their own because `Member` is compiled. The logger finds the module and line of its
-caller in the call stack, and compiled functions do not appear there.
+They are in a separate module because `Member` is compiled. The logger finds its caller's module and line on
+the call stack, where compiled functions do not appear.
 """
 
 from __future__ import annotations

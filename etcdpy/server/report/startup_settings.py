@@ -26,7 +26,7 @@ def settings(config: Config, *, is_initialized: bool, local_address: str | None)
         is_initialized: whether the member has data.
         local_address: the address from which the member connects to its peers, if one is set.
     """
-    # etcd stores a number of revisions as a duration in nanoseconds.
+    # etcd stores a revision count in a duration field, so it is logged as nanoseconds.
     unit = 1 if config.auto_compaction_mode == "periodic" else NS_PER_S
     retention = duration_text(config.compaction_retention / unit)
     return {
@@ -81,7 +81,7 @@ def settings(config: Config, *, is_initialized: bool, local_address: str | None)
         "discovery-cert": config.discovery_cert,
         "discovery-key": config.discovery_key,
         "discovery-cacert": config.discovery_cacert,
-        # The password may follow the name.
+        # Strip the password from `name:password`.
         "discovery-user": config.discovery_user.partition(":")[0],
         "downgrade-check-interval": duration_text(config.downgrade_check_time_s),
         "max-learners": config.max_learners,

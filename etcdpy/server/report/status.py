@@ -1,7 +1,7 @@
-"""The response to `Maintenance.Status`, and the versions in `GET /version`.
+"""Builds the responses to `Maintenance.Status` and `GET /version`.
 
-Health checks and client libraries request the status often, and it seldom changes. So the encoded response is
-cached together with the values that it was created from.
+Health checks and client libraries request the status often, and it seldom changes. The encoded response is
+therefore cached until one of its input values changes.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.state import State
 
-# The storage version of clusters of etcd 3.5 and earlier, which do not store it.
+# The storage version reported for etcd 3.5 and earlier clusters, which do not store one.
 FIRST_SCHEMA: Final = Version(3, 5)
 
 
@@ -77,7 +77,7 @@ class StatusReport:
 
 
 def storage_version(state: State) -> str:
-    """Return the version of the database's schema, or an empty text if the cluster has no version."""
+    """Return the database's schema version, or "" if the cluster has no version yet."""
     version = state.membership.cluster_version
     return "" if version is None else str(max(version, FIRST_SCHEMA))
 

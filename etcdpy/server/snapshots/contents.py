@@ -1,4 +1,4 @@
-"""What a snapshot of a view contains: the raft snapshot that describes it, and etcd's buckets."""
+"""Builds the contents of a snapshot from a backend view: the Raft snapshot and etcd's buckets."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ FIRST_WITH_STORAGE_VERSION = Version(3, 6)
 
 
 class Rows(Protocol):
-    """The buckets of a database at one moment: a view, or a copy of some of them."""
+    """A point-in-time read interface to the buckets: a backend view, or a copy of some buckets."""
 
     def get(self, bucket: int, key: bytes, /) -> bytes | None: ...
 
@@ -82,7 +82,7 @@ def database(view: Reader, conf_state: ConfState, version: str) -> dict[bytes, b
 
 
 def meta_rows(view: Rows, conf_state: ConfState, version: str) -> list[Row]:
-    """Return the rows of the bucket `meta`, with those that only etcd keeps up to date."""
+    """Return the rows of the `meta` bucket, including the rows that only etcd maintains."""
     meta = dict(view.items(Bucket.META))
     meta[CONF_STATE] = encode_conf_state(conf_state)
     meta.pop(STORAGE_VERSION, None)
@@ -92,7 +92,7 @@ def meta_rows(view: Rows, conf_state: ConfState, version: str) -> list[Row]:
 
 
 def encode_conf_state(conf_state: ConfState) -> bytes:
-    """Return the JSON that Go writes: without empty lists."""
+    """Encode a ConfState as JSON like Go does, omitting empty lists."""
     fields: dict[str, object] = {"voters": conf_state.voters} if conf_state.voters else {}
     if conf_state.learners:
         fields["learners"] = conf_state.learners

@@ -3,9 +3,10 @@
 The event loop appends the bytes as they arrive, and a thread converts them to an LMDB database. The thread
 reads the file in one of three ways:
 
-- A file from etcd may have its pages in any order, so it is read when it is complete.
-- etcdpy sends the records in order, and their first page in a header. Such a file is read while it arrives.
-- If disk space is short, any file is read when it is complete, and each part is freed after it was read.
+- A file from etcd may have its pages in any order, so it is read once it is complete.
+- etcdpy sends the records in order and names their first page in a header. Such a file is read while it
+  arrives.
+- If disk space is low, any file is read once it is complete, and each part is freed after it is read.
 """
 
 from __future__ import annotations
@@ -31,12 +32,12 @@ if TYPE_CHECKING:
 
     from etcdpy.backend.long_keys import Row
 
-# What a transfer leaves free for the member: this share of the volume, but no more than so many bytes. Both
-# are above the reserve below which the member would raise NOSPACE (`space.volumes`).
+# Disk space that a transfer leaves free: this fraction of the volume, capped at `RESERVE_BYTES_MAX`. Both
+# values exceed the reserve at which the member would raise NOSPACE (`space.volumes`).
 RESERVE_SHARE = 0.03
 RESERVE_BYTES_MAX = 384 << 20
-# With less room than this multiple of its size, a file is freed while it is read, which is slower. Short
-# values need that much for the file, the new database with its index, and the sorting of the index.
+# If free space is below this multiple of the file size, the file is freed while it is read, which is slower.
+# With small values, the file, the new database and sorting its index need this much space in total.
 ROOMY_RATIO = 5
 HOLE_BYTES_MAX = 1 << 20
 
@@ -44,13 +45,13 @@ _KEY = NAMES[Bucket.KEY]
 
 
 class IncomingFile:
-    """A bbolt file without a name, so that neither an error nor a crash leaves it behind.
+    """An anonymous temporary bbolt file, so that neither an error nor a crash leaves it behind.
 
     Args:
-        records_page: the first page of the bucket `key`, if its pages are the last ones and in order.
+        records_page: the first page of the `key` bucket, if that bucket's pages come last and in order.
 
     Attributes:
-        size_bytes: how much has arrived.
+        size_bytes: the number of bytes received so far.
     """
 
     def __init__(self, directory: Path, records_page: int | None = None) -> None:
@@ -59,7 +60,7 @@ class IncomingFile:
         self._file = tempfile.TemporaryFile(dir=directory)  # noqa: SIM115  # see `close`
         self._room_before = self._room()
         self._changed = Condition()
-        self._meta: Meta | None = None  # if the file can be read early
+        self._meta: Meta | None = None  # set if the file can be read while it arrives
         self._holes: _Holes | None = None
         self.size_bytes = 0
         self.is_complete = False
@@ -71,13 +72,13 @@ class IncomingFile:
         self.close()
 
     def close(self) -> None:
-        """Remove the file. Writing fails, and so does a thread that waits for more."""
-        with self._changed, suppress(OSError):  # closing writes the buffer, which fails on a full volume
+        """Delete the file. Later writes fail, as does a reader thread that is waiting for more data."""
+        with self._changed, suppress(OSError):  # closing flushes the buffer, which fails on a full volume
             self._changed.notify_all()
             self._file.close()
 
     def check_room(self, size_bytes: int = 0) -> None:
-        """Raise OSError unless so many more bytes fit on the volume, besides a reserve."""
+        """Raise OSError unless `size_bytes` more bytes fit on the volume without using the reserve."""
         missing = size_bytes - self._room()
         if missing > 0:
             lack = f"at least {human_bytes(missing)} more must be free"
@@ -99,13 +100,13 @@ class IncomingFile:
     def write(self, chunk: bytes) -> None:
         """Append bytes. This does not block, because they go to the page cache. Raises OSError."""
         meta = None if self.size_bytes else decode_meta(chunk)
-        # The first page has the size, so a file that cannot fit is refused at once.
+        # The first page gives the total size, so a file that cannot fit is rejected immediately.
         needed = len(chunk) if meta is None else meta.high_water * meta.page_bytes
         self.check_room(needed)
         with self._changed:
             self._check_open()
             if meta is not None and self._records_page is not None and self._is_roomy(needed):
-                self._file.truncate(needed)  # so that all of it can be mapped
+                self._file.truncate(needed)  # preallocate the length so that the whole file can be mapped
                 self._meta = meta
             self._file.write(chunk)
             self._file.flush()
@@ -113,7 +114,7 @@ class IncomingFile:
             self._changed.notify_all()
 
     def end(self) -> None:
-        """Note that everything has arrived."""
+        """Mark the file as completely received."""
         with self._changed:
             self.is_complete = True
             self._changed.notify_all()
@@ -130,7 +131,7 @@ class IncomingFile:
 
     @contextmanager
     def open(self) -> Iterator[bolt.BoltFile]:
-        """Map the file. Read `records` to their end before any other bucket, which may not have arrived."""
+        """Map the file. Consume `records` first, because the other buckets may not have arrived yet."""
         if self._meta is not None:
             self._wait(META_PAGES * self._meta.page_bytes)
         with self._changed:
@@ -141,7 +142,7 @@ class IncomingFile:
             yield reader
 
     def records(self, reader: bolt.BoltFile) -> Iterator[Row]:
-        """Return the rows of the bucket `key`, waiting for those that have not arrived. Call it only once."""
+        """Return the rows of the `key` bucket, waiting for them to arrive. Call this only once."""
         return chain.from_iterable(self._record_parts(reader))
 
     def _record_parts(self, reader: bolt.BoltFile) -> Iterator[Iterator[Row] | list[Row]]:
@@ -155,11 +156,11 @@ class IncomingFile:
             expected = reader.check_pages().get(_KEY, 0)
             if count != expected:
                 raise bolt.CorruptFile(f"{count} of {expected} records are after page {self._records_page}")
-        elif _KEY in reader.buckets():  # also a few records that have no page of their own
+        elif _KEY in reader.buckets():  # also covers a bucket too small to have its own page
             yield reader.items(_KEY, None if self._holes is None else self._holes.add)
 
     def _wait(self, size_bytes: int) -> int:
-        """Wait until so many bytes have arrived, and return their number."""
+        """Wait until at least `size_bytes` bytes have arrived, and return the number received."""
         with self._changed:
             while self.size_bytes < size_bytes:
                 if self.is_complete:
@@ -169,28 +170,28 @@ class IncomingFile:
             return self.size_bytes
 
     def discard(self) -> None:
-        """Free the whole file. Nothing may read it any more."""
+        """Free the file's disk space. The file must not be read afterwards."""
         with self._changed:
             if not self._file.closed:
                 self._file.truncate(0)
 
 
 class _Holes:
-    """Frees the disk space of parts of a mapped file, by punching holes. Does nothing except on Linux."""
+    """Frees disk space by punching holes in a mapped file. Only has an effect on Linux."""
 
     def __init__(self, data: mmap.mmap) -> None:
         self._data = data
         self._start = self._end = 0
 
     def add(self, start: int, end: int) -> None:
-        """Note that these bytes are no longer needed. Adjacent parts are collected and freed together."""
+        """Mark a byte range as no longer needed. Adjacent ranges are merged and freed together."""
         if start != self._end or end - self._start > HOLE_BYTES_MAX:
             self._free()
             self._start = start
         self._end = end
 
     def _free(self) -> None:
-        # The pages of the file may be smaller than those of the system.
+        # Align to system pages, which may be larger than the file's pages.
         start, end = self._start + -self._start % mmap.PAGESIZE, self._end - self._end % mmap.PAGESIZE
         if start < end and sys.platform == "linux":
             with suppress(OSError):

@@ -1,11 +1,11 @@
-"""Decides between a snapshot and a compaction when both are due.
+"""Arbitrates between snapshots and a pending compaction.
 
-A snapshot reads the records from the live database, so compactions pause until it has been sent. Meanwhile no
-history is removed and the database grows. To limit that, a new snapshot may have to wait for the compaction,
-and an open one is aborted if nobody reads it or if room runs out.
+A snapshot reads records from the live database, so compactions pause until it has been sent. Meanwhile no
+history is removed and the database grows. To limit the growth, a new snapshot may have to wait for the
+compaction, and an open snapshot is aborted if it is idle or if space runs out.
 
-A snapshot uses no room in any other way. So while no compaction is due, none is aborted, however full the
-database or the volume is.
+A snapshot uses no other disk space. While no compaction is pending, snapshots are therefore never aborted,
+however full the database or the volume is.
 """
 
 from __future__ import annotations
@@ -16,21 +16,22 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.snapshots.stream import OpenSnapshot
 
-# A snapshot that has not been read for this long is aborted for a compaction, or for a new snapshot.
+# A snapshot that has not been read for this long may be aborted for a compaction or a new snapshot.
 IDLE_S_MAX = 30.0
-# The same for a follower's when room is running out. Raft sends another one.
+# Idle timeout for a follower's snapshot when space is running out. Raft sends another snapshot later.
 FOLLOWER_IDLE_S_MAX = 3.0
-# One snapshot after the other would never let a compaction run. Once it has waited this long, the next
-# snapshot starts only when the compaction has finished or has run for as long.
+# Back-to-back snapshots would starve a compaction. Once it has waited this long, the next snapshot starts
+# only after the compaction has finished or has run for the same time.
 TURN_S = 10.0
-# Neither would overlapping snapshots. Once it has waited this long, no client joins the open snapshots.
+# Overlapping snapshots would also starve a compaction. Once it has waited this long, no new client snapshot
+# starts.
 OVERLAP_S_MAX = 60.0
-# Free shares of the quota. Below the first, room is short. Below the second, it is running out.
+# Free fractions of the quota: space is low below `SHORT_SHARE` and almost exhausted below `LAST_SHARE`.
 SHORT_SHARE, LAST_SHARE = 0.2, 0.05
 
 
 class PausedCompaction:
-    """A compaction that competes with snapshots: since when, and how much room was left at that time."""
+    """Tracks a compaction that snapshots delay: when the delay began and how much space was free then."""
 
     def __init__(self, member: Member) -> None:
         self._state = state = member.state
@@ -43,7 +44,7 @@ class PausedCompaction:
     def is_over(self, now: float) -> bool:
         """Return whether the compaction has finished, or has run for `TURN_S` without a pause.
 
-        Call it regularly, because it also records until when the compaction was paused.
+        Call this regularly, because it also records the last time that the compaction was paused.
         """
         compactor = self._state.store.compactor
         if compactor.pauses:
@@ -53,7 +54,7 @@ class PausedCompaction:
     def goes_first(self, *, is_for_followers: bool) -> bool:
         """Return whether a new snapshot has to wait for the compaction.
 
-        A follower's snapshot does not while the compaction is paused, because that may take any time.
+        A follower's snapshot never waits for a paused compaction, because the pause may last indefinitely.
         """
         is_paused = self._state.store.compactor.pauses > 0
         if is_paused and is_for_followers:
@@ -62,7 +63,7 @@ class PausedCompaction:
         return waited_s > (OVERLAP_S_MAX if is_paused else TURN_S) or self._quota_room() < SHORT_SHARE
 
     def reason_to_abort(self, snapshot: OpenSnapshot, now: float) -> str | None:
-        """Return why an open snapshot must end now, or None. A follower's goes on as long as it is read."""
+        """Return why an open snapshot must be aborted, or None. A follower's is only aborted if idle."""
         idle_s = now - snapshot.read_at
         if idle_s >= IDLE_S_MAX:
             return f"it was not read for {IDLE_S_MAX:g} s, and a compaction is waiting for it"
@@ -75,12 +76,12 @@ class PausedCompaction:
         return None
 
     def _quota_room(self) -> float:
-        """Return the share of the quota that writes can still use."""
+        """Return the fraction of the quota that is still free."""
         limit = self._state.quota.limit_bytes
         return 1.0 if limit < 0 else 1 - self._state.backend.live_bytes / limit
 
     def _is_volume_filling(self) -> bool:
-        """Return whether writes have taken half of the room that the volume had when the pause began."""
+        """Return whether writes have used half of the disk space that was free when the pause began."""
         writable = self._volumes.writable_bytes
         if writable is None:
             return False

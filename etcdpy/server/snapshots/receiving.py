@@ -1,9 +1,10 @@
-"""Converts a received bbolt file to a database of this program, `<index>.snap.db`.
+"""Converts a received bbolt file to an etcdpy database, `<index>.snap.db`.
 
-Raft receives the snapshot message after that file has been synced. When the log names the snapshot, the file
-replaces the member's database. If the member dies before that, it finds the file at its next start.
+The snapshot message is passed to Raft after that file has been synced. Once the WAL records the snapshot, the
+file replaces the member's database. If the member crashes in between, it installs the file at its next
+startup.
 
-A transfer that would fill the volume fails before it does, because the member needs room to go on.
+A transfer fails before it fills the volume, because the member needs free space to keep running.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ LOCK_SUFFIX = "-lock"
 
 
 class BadSnapshot(Exception):
-    """The received data is not a snapshot of this cluster. The text says why."""
+    """The received data is not a valid snapshot of this cluster. The message gives the reason."""
 
 
 class ReceivedDatabases:
@@ -52,12 +53,12 @@ class ReceivedDatabases:
         return IncomingFile(self._directory, records_page)
 
     def convert(self, source: IncomingFile, head: Snapshot, extension: type[Extension]) -> None:
-        """Convert a received bbolt file to a database of this program and fsync it. Runs in a worker thread.
+        """Convert a received bbolt file to an etcdpy database and fsync it. Runs in a worker thread.
 
-        The contents of `source` are lost.
+        The contents of `source` are destroyed.
 
         Raises:
-            BadSnapshot: the file is damaged or does not belong to the raft snapshot `head`.
+            BadSnapshot: the file is damaged or does not belong to the Raft snapshot `head`.
             OSError, BackendError: the database cannot be written.
         """
         target = self.path(head.index)
@@ -108,7 +109,7 @@ def _convert(
     leases: set[int] = set()
 
     def after_records() -> Iterator[Row]:
-        """Copy the other buckets, which may arrive last, and free the file before the index needs room."""
+        """Copy the other buckets, which may arrive last, then free the file to make space for the index."""
         leases.update(_copy_small_buckets(reader, backend))
         source.discard()
         _check_index(backend, head)
@@ -119,7 +120,7 @@ def _convert(
         records = chain(source.records(reader), after_records())
         import_records(backend, records, leases, lambda _: source.check_room())
         if head.data:
-            # Members of 3.5 store the whole membership only in the JSON data, not in the database.
+            # etcd 3.5 stores the full membership only in the snapshot's JSON data, not in the database.
             Membership(backend).replace(load_store(head.data))
             extension.import_snapshot(head.data, backend)
         backend.set_consistent(head.index, head.term)
@@ -130,7 +131,7 @@ def _convert(
 
 
 def _copy_small_buckets(reader: bolt.BoltFile, backend: Backend) -> list[int]:
-    """Copy all buckets but `key`. Return the ids of the leases."""
+    """Copy all buckets except `key`. Return the lease IDs."""
     known, leases = reader.buckets(), []
     for bucket in ETCD_BUCKETS:
         if NAMES[bucket] in known and bucket is not Bucket.KEY:

@@ -1,4 +1,4 @@
-"""Opens snapshots for clients and followers, and aborts those that would harm the member."""
+"""Opens snapshots for clients and followers, and aborts snapshots that block a compaction for too long."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ if TYPE_CHECKING:
 
     Done = Callable[[SnapshotReader | None, Exception | None], None]
 
-# Limits of the snapshots that clients read at a time: their number, and the memory of their small buckets.
-# A million leases take 40 MB.
+# Limits on concurrent client snapshots: their number, and the total memory for their copies of the small
+# buckets. A million leases take 40 MB.
 SNAPSHOTS_MAX = 16
 COPIED_BYTES_MAX = 64 << 20
 CHECK_INTERVAL_S = 0.05
 
 
 class _Preparation:
-    """A snapshot that cannot be read yet, and its callers."""
+    """A snapshot that is still being prepared, and the callbacks that wait for it."""
 
     def __init__(self, snapshot: OpenSnapshot, callers: list[Done]) -> None:
         self.snapshot = snapshot
@@ -39,10 +39,10 @@ class _Preparation:
 
 
 class SnapshotSender:
-    """Prepares the snapshots of one member, one at a time, and watches them until they have been read.
+    """Prepares a member's snapshots one at a time, and monitors them until they have been read.
 
-    All callers that arrive before a snapshot is started share it. Followers have snapshots of their own.
-    These are never refused, because the cluster needs them, and there is at most one per member.
+    All requests that arrive before a snapshot starts share that snapshot. Followers get separate snapshots.
+    Their requests are never rejected, because the cluster needs them and there is at most one per member.
     """
 
     def __init__(self, member: Member, timer: Timer, worker: Worker) -> None:
@@ -55,13 +55,13 @@ class SnapshotSender:
         self._open: list[OpenSnapshot] = []
         self._paused: PausedCompaction | None = None
         self._is_checking = False
-        self._needs_extension = False  # for one of the waiting clients
+        self._needs_extension = False  # whether a waiting client needs the extension's data
         self._job = member.scheduler.job("snapshots", self._step, self._backlog)
 
     def open(self, done: Done, *, is_for_follower: bool = False, needs_extension: bool = False) -> None:
-        """Open a snapshot of at least everything applied so far. `done` is called on the event loop.
+        """Open a snapshot that includes everything applied so far. `done` is called on the event loop.
 
-        Its `head` contains the data of the extension only for a follower, or with `needs_extension`.
+        The snapshot's `head` includes the extension's data only for a follower or with `needs_extension`.
         """
         self._needs_extension |= needs_extension
         (self._followers if is_for_follower else self._clients).append(done)
@@ -69,7 +69,7 @@ class SnapshotSender:
         self._check_later()
 
     def state_replaced(self) -> None:
-        """Abort all snapshots. Called before the backend is closed for one from the leader."""
+        """Abort all snapshots. Called before a snapshot from the leader replaces the backend."""
         self._paused = None
         for snapshot in self._still_open():
             self._abort(snapshot, "a snapshot from the leader has replaced the database")
@@ -85,7 +85,7 @@ class SnapshotSender:
     # Preparation.
 
     def _begin_next(self) -> None:
-        """Start a snapshot for the waiting followers, or for the clients if no follower waits."""
+        """Start a snapshot for the waiting followers, or for the waiting clients if there are none."""
         if self._preparation is not None or not (self._followers or self._clients) or self._compacts_first():
             return
         is_for_followers, has_extension = bool(self._followers), False
@@ -111,17 +111,17 @@ class SnapshotSender:
         self._member.state.backend.flush_unless_full(flushed)
 
     def _compacts_first(self) -> bool:
-        """Return whether the next snapshot waits for a compaction."""
+        """Return whether the next snapshot must wait for a compaction."""
         member = self._member
         if self._paused is not None and self._paused.is_over(member.clock()):
-            self._paused = None  # later compactions do not count, because there may always be one
+            self._paused = None  # do not wait for later compactions, or snapshots could starve
             return False
         if self._paused is None and member.state.store.compactor.is_pending:
             self._paused = PausedCompaction(member)
         return self._paused is not None and self._paused.goes_first(is_for_followers=bool(self._followers))
 
     def _may_open_another(self) -> bool:
-        """Return whether one more snapshot for clients may be opened. If necessary, abort idle ones."""
+        """Return whether another client snapshot may be opened, aborting idle ones if necessary."""
         kept = [snapshot for snapshot in self._still_open() if not snapshot.is_for_followers]
         kept.sort(key=lambda snapshot: snapshot.read_at, reverse=True)
         while len(kept) >= SNAPSHOTS_MAX or sum(one.copied_bytes for one in kept) >= COPIED_BYTES_MAX:
@@ -139,7 +139,7 @@ class SnapshotSender:
         try:
             for _ in preparation.steps:
                 return True
-        except KeyTooLong as error:  # the name of a user or role
+        except KeyTooLong as error:  # a user or role name is too long for bbolt
             self._abort(snapshot, str(error))
             return False
         preparation.steps = None
@@ -153,13 +153,13 @@ class SnapshotSender:
                 snapshot.note_progress()
             self._end(preparation, error)
 
-        # The data of the extension may be large, and is decoded and encoded in one piece.
+        # Use a worker thread: the extension's data may be large, and is decoded and encoded in one piece.
         extension = type(self._member.state.extension)
         self._worker.run(lambda: describe(preparation.described, extension), described)
         return False
 
     def _end(self, preparation: _Preparation, error: Exception | None) -> None:
-        """Call the callers of a preparation, unless it was aborted before."""
+        """Finish a preparation and invoke its callbacks, unless it has already been aborted."""
         if preparation is not self._preparation:
             return
         self._preparation = None
@@ -172,7 +172,7 @@ class SnapshotSender:
             _fail(preparation.callers, error)
             return
         member.state.backend.metrics.snapshots_s.observe(member.clock() - preparation.started_at)
-        # All readers are created first, because the snapshot is closed with the last one.
+        # Create all readers first, because the snapshot closes when its last reader closes.
         readers = [SnapshotReader(snapshot) for _ in preparation.callers]
         for done, reader in zip(preparation.callers, readers, strict=True):
             done(reader, None)
@@ -185,7 +185,7 @@ class SnapshotSender:
             self._timer.call_later(CHECK_INTERVAL_S, self._check)
 
     def _check(self) -> None:
-        """Start a snapshot that has waited for a compaction, and abort those that one cannot wait for."""
+        """Start a snapshot that was waiting for a compaction, and abort snapshots that delay one too long."""
         self._is_checking = False
         member = self._member
         if member.is_stopped:

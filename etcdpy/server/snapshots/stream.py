@@ -1,9 +1,9 @@
-"""A bbolt file of the database at one index, which exists nowhere: its pages are encoded while they are read.
+"""Streams the database at one index as a bbolt file, encoding pages on demand without a temporary file.
 
-An open LMDB view would keep all pages from being reused for as long as the slowest receiver takes. So only
-the small buckets are copied from a view. The records of `key` are read in steps, each from the newest state:
-later writes only append records, and compactions pause. They are read twice, because the file begins with its
-size and the id of its last page.
+Holding an LMDB read transaction open would prevent page reuse until the slowest receiver finishes. Only the
+small buckets are therefore copied from a single view. The records of the `key` bucket are read in steps, each
+from the latest state. This is consistent because later writes only append records and compactions are paused.
+The records are read twice, because the file header contains its size and its last page ID.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ if TYPE_CHECKING:
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.member import Member
 
-# One step reads values of about this size. Each reader keeps them until its receiver has taken them.
+# Approximate bytes of values read per step. Each reader buffers them until its receiver consumes them.
 STEP_BYTES = 256 * 1024
 
 _COPIED = [bucket for bucket in ETCD_BUCKETS if bucket not in (Bucket.KEY, Bucket.META)]
-# What `describe` reads.
+# The buckets that `describe` reads.
 _DESCRIBED = (Bucket.META, Bucket.CLUSTER, Bucket.MEMBERS, Bucket.MEMBERS_REMOVED, Bucket.V2)
 
 
 class SnapshotAborted(OSError):
-    """The member has ended a snapshot before it was read completely."""
+    """The member aborted a snapshot before it was completely read."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(f"the snapshot was aborted: {reason}")
@@ -42,7 +42,7 @@ class SnapshotAborted(OSError):
 
 
 class CopiedRows:
-    """Buckets in memory, which a thread may read whatever happens to the backend."""
+    """An in-memory copy of some buckets, which a thread can read independently of the backend."""
 
     def __init__(self) -> None:
         self.buckets: dict[int, dict[bytes, bytes]] = {bucket: {} for bucket in _DESCRIBED}
@@ -57,15 +57,15 @@ class CopiedRows:
 class OpenSnapshot:
     """One snapshot, which several readers may share. It pauses compactions until it is closed.
 
-    Flush the backend after its creation, then run `prepare` to its end.
+    After creating it, flush the backend, then run `prepare` to completion.
 
     Attributes:
-        head: the raft snapshot of the same state. `prepare` leaves out the data of the extension.
+        head: the Raft snapshot for the same state. `prepare` omits the extension's data.
         revision: the revision of that state.
-        has_extension: whether `head` has to contain the data of the extension.
-        copied_bytes: the memory that the small buckets take.
-        read_at: when it was last prepared or read.
-        error: why it was aborted.
+        has_extension: whether `head` must contain the extension's data.
+        copied_bytes: the memory used by the copies of the small buckets.
+        read_at: when the snapshot was last prepared or read.
+        error: why the snapshot was aborted.
     """
 
     head: Snapshot
@@ -77,7 +77,7 @@ class OpenSnapshot:
         self._store = store = member.state.store
         self.is_for_followers = is_for_followers
         self.has_extension = has_extension or is_for_followers
-        self.revision = max(1, store.compact_revision)  # that compaction may have removed the last record
+        self.revision = max(1, store.compact_revision)  # a compaction may have removed the newest record
         self.is_open = True
         self.error: SnapshotAborted | None = None
         self.readers = 0
@@ -90,7 +90,7 @@ class OpenSnapshot:
         store.compactor.pauses += 1
 
     def close(self, error: SnapshotAborted | None = None) -> None:
-        """Let compactions continue. With an error, readers that have not finished fail."""
+        """Close the snapshot and resume compactions. If `error` is given, unfinished readers fail."""
         if self.is_open:
             self.is_open = False
             self.error = error
@@ -101,7 +101,7 @@ class OpenSnapshot:
         self.read_at = self._member.clock()
 
     def prepare(self, described: CopiedRows) -> Generator[None, None, None]:
-        """Copy the small buckets and measure the file, in steps. Fill `described` for `describe`."""
+        """Copy the small buckets and compute the file size, in steps. Fill `described` for `describe`."""
         with self._store.backend.view() as view:
             last = view.last(Bucket.KEY)
             self._end = b"" if last is None else last[0] + AFTER
@@ -140,7 +140,7 @@ class OpenSnapshot:
         self.copied_bytes += len(pages)
 
     def _record_lists(self) -> Iterator[list[Row]]:
-        """Yield the records. No view is open between two lists, so a defragmentation may replace the file."""
+        """Yield the records in batches. No view stays open between batches, so defragmentation can run."""
         store, start = self._store, b""
         while True:
             with store.backend.view() as view:
@@ -152,11 +152,11 @@ class OpenSnapshot:
 
     @property
     def records_page(self) -> int:
-        """The first page of the bucket `key`. Only the root follows its pages, whose leaves are in order."""
+        """The first page of the `key` bucket. Its leaves are in order, and only the root comes after it."""
         return self._builder.next_page
 
     def pieces(self) -> Iterator[bytes]:
-        """Yield the file in pieces, some of which are empty. Call `check` before each."""
+        """Yield the file in chunks, some of which are empty. Call `check` before each chunk."""
         yield self.layout.encode()
         yield from self._copied
         builder, records = self._builder.fork(encode=True), 0
@@ -192,10 +192,10 @@ class SnapshotReader:
         snapshot.readers += 1
 
     def read(self, size: int, /) -> bytes:
-        """Return the next bytes, fewer than `size` only at the end. The work grows with `size`.
+        """Return the next `size` bytes, or fewer at the end of the file. The cost grows with `size`.
 
         Raises:
-            SnapshotAborted: the member has ended the snapshot.
+            SnapshotAborted: the member aborted the snapshot.
         """
         if self._snapshot is not None:
             self._snapshot.note_progress()
@@ -217,10 +217,10 @@ class SnapshotReader:
             assert next(self._pieces, None) is None, (
                 f"more than the {self.size_bytes} bytes that were measured"
             )
-            self.close()  # a follower converts the file before it responds, and compactions need not wait
+            self.close()  # close early, so that compactions do not wait while the follower converts the file
 
     def close(self) -> None:
-        """End reading. The snapshot is closed with its last reader."""
+        """Close the reader. The snapshot closes when its last reader does."""
         snapshot, self._snapshot = self._snapshot, None
         if snapshot is not None:
             self._pieces = iter(())

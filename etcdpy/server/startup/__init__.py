@@ -1,1 +1,1 @@
-"""Start a member from its data directory: recovery, new clusters, `--force-new-cluster`."""
+"""Starts a member from its data directory: recovery, new clusters and `--force-new-cluster`."""

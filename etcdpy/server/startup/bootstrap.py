@@ -1,7 +1,7 @@
-"""Opening or creating a member's data directory, and recovering its state and raft node from it.
+"""Opens or creates a member's data directory, and recovers its state and Raft node from it.
 
-A new member first writes a log with one committed configuration change for each initial member. Then it
-starts like every restarted member: open the backend, choose the raft snapshot, read the log, create the raft
+A new member first writes a WAL with one committed configuration change for each initial member. It then
+starts like a restarted member: open the backend, choose the Raft snapshot, read the WAL, create the Raft
 node.
 """
 
@@ -62,17 +62,17 @@ PRIVATE_MODE = 0o700
 # The directory in which `etcdpyutl` prepares the content of a data directory.
 STAGING_NAME = "etcdpyutl.tmp"
 
-# Member id and cluster id, stored in the database.
+# Database key under which the member ID and cluster ID are stored.
 IDENTITY_KEY = b"member"
 IDENTITY_IDS = Struct(">QQ")
 
 
-# Bytes of a file that are enough to recognise a bbolt database.
+# Number of leading bytes needed to recognize a bbolt database.
 HEAD_BYTES = 64
 
 
 class DataDirectoryError(Exception):
-    """The data directory cannot be used. The text says why."""
+    """The data directory cannot be used. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,13 +89,13 @@ class Layout:
 
     @property
     def backend(self) -> Path:
-        """File of the backend."""
+        """Path of the backend database file."""
         return self.snap_dir / "db"
 
 
 @dataclass(slots=True)
 class MemberParts:
-    """The recovered parts of a member. `server.runtime` assembles it from them."""
+    """The recovered components of a member, which `server.runtime` assembles."""
 
     identity: Identity
     node: RawNode
@@ -108,7 +108,7 @@ class MemberParts:
 
 @dataclass(frozen=True, slots=True)
 class StoredCluster:
-    """The cluster of a member that has not started, according to its database and log."""
+    """The cluster membership as recorded in a stopped member's database and WAL."""
 
     identity: Identity
     history_id: int
@@ -122,10 +122,10 @@ def layout(config: Config) -> Layout:
 
 
 def lock_data_directory(where: Layout) -> int:
-    """Create the data directory and lock it for this process, until the returned descriptor is closed.
+    """Create and lock the data directory. The lock is held until the returned descriptor is closed.
 
     Raises:
-        DataDirectoryError: another process uses the directory, or it cannot be written.
+        DataDirectoryError: another process uses the directory, or it is not writable.
     """
     check_is_usable(where)
     try:
@@ -144,7 +144,7 @@ def lock_data_directory(where: Layout) -> int:
 
 
 def check_is_usable(where: Layout) -> None:
-    """Raise DataDirectoryError for the directory of a v2 proxy or of an unfinished restore."""
+    """Raise DataDirectoryError if the directory belongs to a v2 proxy or holds an unfinished restore."""
     if (where.data_dir / "member").is_dir() and (where.data_dir / "proxy").is_dir():
         raise DataDirectoryError("invalid datadir; both member and proxy directories exist")
     if (where.data_dir / STAGING_NAME).is_dir() and not (where.data_dir / "member").exists():
@@ -192,19 +192,19 @@ def check_data_directory(config: Config, log: Logger) -> None:
 
 
 def _go_text(error: OSError) -> str:
-    """Return the text of Go for a directory that cannot be created: `mkdir PATH: not a directory`."""
+    """Format a failed mkdir like Go does: `mkdir PATH: not a directory`."""
     return f"mkdir {error.filename}: {(error.strerror or '').lower()}"
 
 
 def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Platform) -> MemberParts:
-    """Open or create a member's log and database, and recover its state and raft node.
+    """Open or create a member's WAL and database, and recover its state and Raft node.
 
     Args:
-        cluster: the cluster that the member founds or joins; None for a member with data.
+        cluster: the cluster that the member bootstraps or joins; None for a member with existing data.
 
     Raises:
         DataDirectoryError: the data cannot be used.
-        wal.WalError: the log is damaged.
+        wal.WalError: the WAL is damaged.
         BackendError: the database cannot be read.
     """
     where = layout(config)
@@ -223,7 +223,8 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
     identity = _identity(recovered.metadata)
     _check_identity(identity, backend, where)
     if backend.get(Bucket.META, STORAGE_VERSION) is not None:
-        # Left by `etcdpyutl migrate` or a snapshot of etcd. A running member uses the cluster version.
+        # Written by `etcdpyutl migrate` or by an etcd snapshot. A running member uses the cluster version
+        # instead.
         backend.delete(Bucket.META, STORAGE_VERSION)
     if rows := backend.entries(Bucket.HISTORY):
         log.info("converting the history of keys; this is done once", rows=rows)
@@ -237,7 +238,8 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         log.warn("made a new cluster of this member alone", **{"local-member-id": f"{identity.member_id:x}"})
         wal_log.close()
         snapshot, wal_log, recovered = open_newest(snapshot_files, open_log_at)
-    # A founder that campaigned alone would raise its term, and other founders would take that for a history.
+    # Force pre-vote for an unused `--join` member. Campaigning alone would raise its term, and the other
+    # founding members would mistake that for an existing cluster.
     is_unused = recovered.hard_state is not None and recovered.hard_state.term == BOOTSTRAP_TERM
     raft_config = RaftConfig(
         id=identity.member_id,
@@ -270,7 +272,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
 
 
 def read_cluster(config: Config, log: Logger, files: wal.Files, databases: Databases) -> StoredCluster:
-    """Open a member's log and database, read its cluster, and close them. Raises as `bootstrap` does."""
+    """Read the cluster membership from a member's WAL and database. Raises the same as `bootstrap`."""
     where = layout(config)
     snapshot_files = wal.SnapshotFiles(where.snap_dir, files=files)
     snapshot, wal_log, recovered = open_newest(snapshot_files, _log_opener(config, files, DEFAULT_LIMITS))
@@ -312,10 +314,10 @@ def _open_history(
     recovered: wal.Recovered,
     backend: Backend,
 ) -> History:
-    """Read the history id. It is derived if the log proves that no request has been applied yet."""
+    """Load the history ID. Enable deriving it if the WAL proves that no request has been applied yet."""
     index, term = (0, 0) if snapshot is None else (snapshot.metadata.index, snapshot.metadata.term)
     history = History(files, where.wal_dir, log, index)
-    # The bootstrap term has no leader, so a snapshot of that term is the one that a restore has written.
+    # The bootstrap term has no leader, so a snapshot in that term can only come from a restore.
     if term > BOOTSTRAP_TERM:
         return history
 
@@ -327,13 +329,14 @@ def _open_history(
         if entry.index > backend.consistent_index or is_request(entry):
             break
         index, term = entry.index, entry.term
-    # Otherwise the database has a request, or entries that the log lacks and that may be requests.
+    # If these differ, the database has applied a request, or entries that are missing from the WAL and may be
+    # requests.
     history.is_deriving = (index, term) == (backend.consistent_index, backend.consistent_term)
     return history
 
 
 def check_no_database(where: Layout, databases: Databases) -> None:
-    """Refuse a database without a log. The entries of a new log would count as applied in it."""
+    """Reject a database without a WAL, because it would treat a new WAL's entries as already applied."""
     if databases.is_empty:
         return
     backend = databases.open()
@@ -348,7 +351,7 @@ def check_no_database(where: Layout, databases: Databases) -> None:
 
 
 def _check_version(state: State) -> None:
-    """Refuse the data of a cluster with a later version, because this release might misinterpret it."""
+    """Reject data from a newer cluster version, because this release might misinterpret it."""
     membership = state.membership
     own, found = Version.parse(ETCD_VERSION), membership.cluster_version
     if found is not None and membership.downgrade is None and found > Version(own.major, own.minor):
@@ -365,7 +368,7 @@ def has_data(config: Config) -> bool:
 
 
 def _open_backend_at(databases: Databases, snapshot_index: int) -> Backend:
-    """Open the database, or the one received with the raft snapshot if that has not been installed."""
+    """Open the database. If it is older than the Raft snapshot, install the received database first."""
     backend = databases.open()
     if backend.consistent_index < snapshot_index:
         index = backend.consistent_index
@@ -385,7 +388,7 @@ def _open_backend_at(databases: Databases, snapshot_index: int) -> Backend:
 def build_state(
     config: Config, backend: Backend, platform: StatePlatform, replaced: State | None = None
 ) -> State:
-    """Return the state on top of a backend. It takes over the watchers and counters of a replaced state."""
+    """Build the state on top of a backend, taking over the watchers and counters of `replaced`."""
     store_metrics = None if replaced is None else replaced.store.metrics
     rows_max = platform.scheduler.rows_max
     store = Store(backend, metrics=store_metrics, rows_max=rows_max, segment_keys_max=2 * rows_max)
@@ -402,7 +405,8 @@ def build_state(
         rows_max=platform.scheduler.rows_max,
     )
     lessor.load(store.attached_leases(), None if replaced is None else replaced.lessor)
-    # At a start nothing else waits. After a snapshot, `CommittedEntries` continues in steps.
+    # At startup, load all leases now, since nothing else is waiting. After a snapshot, `CommittedEntries`
+    # loads the rest in steps.
     while lessor.load_some() and replaced is None:
         pass
     alarms = Alarms(backend)
@@ -451,12 +455,12 @@ def _force_new_cluster(
 def _create_wal(
     where: Layout, cluster: Cluster, files: wal.Files, limits: Limits, *, is_founder: bool
 ) -> None:
-    """Create the log of a new member. The log of a founding member contains the initial members.
+    """Create the WAL of a new member. For a founding member, it lists the initial members.
 
-    Log and entries are created in one step. A member that died between two steps would know its cluster, but
-    not the other members, which DNS or a discovery service may have returned.
+    The WAL and its entries are created atomically. Otherwise a crash in between would leave a member with a
+    cluster ID but without the member list, which may have come from DNS or a discovery service.
     """
-    for name in (HISTORY_NAME, FORCED_NAME):  # left if only the segments of an earlier log were deleted
+    for name in (HISTORY_NAME, FORCED_NAME):  # left over if only the segments of an old WAL were deleted
         wal.remove_file(files, where.wal_dir / name)
     metadata = Metadata(NodeID=cluster.local.id, ClusterID=cluster.id).SerializeToString()
     entries = first_entries(cluster) if is_founder else []
@@ -482,7 +486,7 @@ def first_entries(cluster: Cluster) -> list[tuple[int, bytes]]:
 def open_newest(
     files: wal.SnapshotFiles, open_at: Callable[[wal.SnapshotRecord], tuple[wal.Log, wal.Recovered]]
 ) -> tuple[WireSnapshot | None, wal.Log, wal.Recovered]:
-    """Open a log at the newest snapshot that is marked in it and committed, and read it only once."""
+    """Open the WAL at the newest snapshot that it records as committed, reading the WAL only once."""
     for snapshot in files.valid_snapshots():
         try:
             log, recovered = open_at(_mark_of(snapshot))
@@ -500,7 +504,7 @@ def _mark_of(snapshot: WireSnapshot) -> wal.SnapshotRecord:
 
 
 def _check_identity(identity: Identity, backend: Backend, where: Layout) -> None:
-    """Check that database and log belong to the same member. A new database is assigned to this member."""
+    """Check that the database and WAL belong to the same member. Stamp a new database with its IDs."""
     ids = (identity.member_id, identity.cluster_id)
     stored = backend.get(Bucket.IDENTITY, IDENTITY_KEY)
     if stored is None:
@@ -517,11 +521,11 @@ def _check_identity(identity: Identity, backend: Backend, where: Layout) -> None
 
 
 def _check_log_end(log: wal.Log, backend: Backend) -> None:
-    """Check that the log of a single member contains all entries that are in the database.
+    """Check that a single-member cluster's WAL contains every entry that the database has applied.
 
-    In a larger cluster, the database may be ahead of a log that was not synced, because the other members
-    have the missing entries. etcd only checks this with --force-new-cluster; otherwise its single member
-    starts and never completes a write.
+    In a larger cluster, the database may be ahead of an unsynced WAL, because the other members have the
+    missing entries. etcd only checks this with --force-new-cluster; without that flag, its single member
+    starts but never completes a write.
     """
     applied, last = backend.consistent_index, log.last_index
     if applied > last:
@@ -540,9 +544,9 @@ def _identity(metadata: bytes) -> Identity:
 def _recovered_node(
     raft_config: RaftConfig, snapshot: WireSnapshot | None, recovered: wal.Recovered, state: State
 ) -> RawNode:
-    """Return a raft node that continues after the last entry in the backend.
+    """Return a Raft node that resumes after the last entry applied to the backend.
 
-    That entry may be later than the snapshot, so the node's configuration is that of the recovered
+    That entry may be newer than the snapshot, so the node's configuration comes from the recovered
     membership.
     """
     hard_state = recovered.hard_state

@@ -1,4 +1,4 @@
-"""Opening a member's database, and replacing it with one that was received with a snapshot."""
+"""Opens a member's database, and replaces it with one received in a snapshot."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ if TYPE_CHECKING:
 
     CallSoon = Callable[[Callable[[], None]], None]
 
-# So long does a start wait for a cold file to be read. The rest is read while the member serves.
+# How long startup waits for a cold database file to load into memory. The rest loads in the background.
 WARMING_S_MAX = 5.0
 
 
 class Databases(Protocol):
-    """Opens and replaces the database of a member. The simulator has its own."""
+    """Opens and replaces a member's database. The simulator has its own implementation."""
 
     @property
     def is_empty(self) -> bool:
@@ -35,7 +35,7 @@ class Databases(Protocol):
         """Open or create the database.
 
         Args:
-            metrics: counters to continue.
+            metrics: existing counters to keep using.
         """
         ...
 
@@ -51,7 +51,7 @@ class Databases(Protocol):
 
 
 class DatabaseFiles:
-    """`Databases` in LMDB files.
+    """The `Databases` implementation that uses LMDB files.
 
     Args:
         call_soon: schedules a callback on the event loop, from any thread.
@@ -80,7 +80,7 @@ class DatabaseFiles:
             sync=not config.unsafe_no_fsync,
             metrics=metrics,
         )
-        backend.waits_for_room = True  # `VolumeMonitor` decides for how long
+        backend.waits_for_room = True  # `VolumeMonitor` limits the wait
         try:
             backend.observe_file(self._residency.follow)
         except OSError:
@@ -92,7 +92,7 @@ class DatabaseFiles:
         return backend
 
     def _handle_lock_error(self, error: OSError) -> None:
-        """Refuse the start. A running member continues, because the lock only saves time."""
+        """Handle an mlock failure: fatal at startup, but later only a warning, as it just affects speed."""
         if self._is_starting:
             raise error
         self._log.warn("database is not completely locked in memory", error=str(error))

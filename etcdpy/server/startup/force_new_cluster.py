@@ -1,11 +1,11 @@
-"""`--force-new-cluster`: log entries that turn the data of one member into a cluster of one.
+"""`--force-new-cluster`: builds the log entries that turn one member into a single-member cluster.
 
-It is for a cluster that has lost its quorum. The entries remove all other members. They are written to the
-log as if they were committed, because no quorum could commit them. After that, the member starts as usual.
+The flag recovers a cluster that has lost its quorum. The entries remove all other members. They are written
+to the WAL as already committed, because no quorum could commit them. The member then starts as usual.
 
-All entries of this member's log are kept. etcd discards those after the saved commit index, but that index is
-saved with a delay, and the last entries may have been acknowledged to a client. An elected leader would
-commit them, too.
+All existing entries in this member's WAL are kept. etcd discards the entries after the saved commit index,
+but that index is saved lazily, and the last entries may have been acknowledged to a client. An elected leader
+would commit them too.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ def new_cluster_entries(
     log: Sequence[WireEntry],
     last_index: int,
 ) -> tuple[list[Entry], HardState]:
-    """Return the entries to append, and the hard state that commits them together with the log before them.
+    """Return the entries to append, and a hard state that commits them and all earlier entries.
 
     Args:
-        peer_urls: used if the log does not contain this member.
-        membership: the membership after the entry `applied`.
+        peer_urls: this member's peer URLs, used if the log does not contain this member.
+        membership: the membership as of the entry `applied`.
         log: the entries after the snapshot.
         last_index: index of the last entry in the log, at least `applied`.
     """
@@ -60,22 +60,22 @@ def new_cluster_entries(
 def other_voters(
     member_id: int, membership: Membership, applied: int, commit: int, log: Sequence[WireEntry]
 ) -> list[ClusterMember]:
-    """Return the other members that may be voters after the log. This changes `membership`.
+    """Return the other members that may be voters once the log is applied. Modifies `membership`.
 
-    An addition counts even if it is not known to be committed; a removal does not.
+    An addition counts even if it is not known to be committed. A removal counts only if it is committed.
     """
     for entry in log:
         if entry.Index <= applied or EntryType(entry.Type) is not EntryType.CONF_CHANGE:
             continue
         change = raft_codec.decode_conf_change(entry.Data)
         if entry.Index <= commit or change.type is not ConfChangeType.REMOVE_NODE:
-            with suppress(MembershipError, MalformedMember):  # all members refuse it
+            with suppress(MembershipError, MalformedMember):  # an invalid change, which every member rejects
                 membership.apply(change)
     return [one for one in membership.members if one.id != member_id and not one.is_learner]
 
 
 def _members_at(membership: Membership, applied: int, log: Sequence[WireEntry]) -> dict[int, bool]:
-    """Return the ids of all members after the whole log has been applied, and whether they are learners."""
+    """Return a map from member ID to learner status, as it will be once the whole log is applied."""
     learner_by_id = {member.id: member.is_learner for member in membership.members}
     for entry in log:
         if entry.Index <= applied or EntryType(entry.Type) is not EntryType.CONF_CHANGE:
@@ -89,7 +89,7 @@ def _members_at(membership: Membership, applied: int, log: Sequence[WireEntry]) 
 
 
 def _changes(member_id: int, peer_urls: Sequence[str], learner_by_id: dict[int, bool]) -> list[ConfChange]:
-    """Return the changes after which this member is the only one, and a voter."""
+    """Return the configuration changes that leave this member as the only member and a voter."""
     changes = []
     if member_id not in learner_by_id:
         added = ChangeContext(ClusterMember(member_id, tuple(peer_urls)))

@@ -1,8 +1,8 @@
-"""Creation of the root user of a new cluster, with the password given at the start, and enabling auth.
+"""Creates the root user of a new cluster, with the password given at startup, and enables auth.
 
-This happens before the client port opens, so the cluster is never open to everybody. Every founding member
-does it; steps that another member has already done are not errors. An interrupted start continues with the
-next one. Nothing happens in a cluster whose users were changed later, or in which auth was disabled.
+This happens before the client port opens, so the cluster is never reachable without authentication. Every
+founding member does it, and steps that another member has already done are not errors. An interrupted setup
+is completed at the next startup. Nothing happens if the users were changed later or auth was disabled.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from etcdpy.server.proposals import Result
 
 ROOT = "root"
-# The auth revision after the user has been created and has its role. Disabling auth would increase it.
+# The auth revision once the root user exists and has its role. Disabling auth raises the revision further.
 REVISION_CREATED = 3
 
 
@@ -69,8 +69,8 @@ class RootUserSetup:
                 self._member.log.info("auth is on", user=ROOT)
                 self._done(None)
             elif len(steps) > 1:
-                # Errors are ignored until the last step, because another founding member may have been
-                # faster.
+                # Ignore errors until the last step, because another founding member may have done this step
+                # first.
                 self._propose(steps[1:])
             else:
                 self._done(result.error)
