@@ -1,1 +1,1 @@
-"""The `etcdpyctl` command, a work-alike of `etcdctl`: one file for each group of subcommands."""
+"""The `etcdpyctl` command, which is compatible with `etcdctl`. Each group of subcommands has a module."""

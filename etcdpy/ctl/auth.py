@@ -1,4 +1,4 @@
-"""The commands `auth`, `user` and `role`. As in etcdctl, calls about users and roles have no timeout."""
+"""The commands `auth`, `user` and `role`. As in etcdctl, user and role RPCs have no timeout."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def user_add(arguments: Sequence[str], options: Options) -> None:
 
 
 def _read_new_password(name: str, options: Options) -> str:
-    """Prompt for a password twice, or without `--interactive` read it from standard input."""
+    """Prompt for a password twice. With `--interactive=false`, read it once from standard input."""
     if not options.is_set("interactive"):
         return as_argument(first_field(read_line()))
     password = read_password(f"Password of {name}: ")
@@ -116,7 +116,7 @@ def user_delete(arguments: Sequence[str], options: Options) -> None:
 
 
 def user_get(arguments: Sequence[str], options: Options) -> None:
-    """Print the roles of a user, and with `--detail` their permissions."""
+    """Print the roles of a user. With `--detail`, also print the permissions of each role."""
     _check_count(arguments, 1, "user get command requires user name as its argument")
     name = arguments[0]
     client = open_client(options)
@@ -216,7 +216,7 @@ def role_grant_permission(arguments: Sequence[str], options: Options) -> None:
 
 
 def role_revoke_permission(arguments: Sequence[str], options: Options) -> None:
-    """Revoke the permission for a key or a range of keys from a role."""
+    """Revoke a role's permission for a key or a range of keys."""
     if len(arguments) < 2:
         text = "role revoke-permission command requires role name and key [endkey] as its argument"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)

@@ -1,4 +1,4 @@
-"""The command `backup now`: makes a base of the continuous backup."""
+"""The command `backup now`, which adds a base snapshot to the continuous backup."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ if TYPE_CHECKING:
     from etcdpy.commandline.parser import Options
     from etcdpy.ctl.client import CommandClient
 
-# Not in `rpcs`, all of which the gRPC proxy forwards.
+# Defined here because the gRPC proxy forwards every RPC in `rpcs`, and it must not forward this one.
 MAKE_BASE: Final = rpcs.UnaryRpc("/etcdpy.Backup/MakeBase", MakeBaseRequest, MakeBaseResponse)
 
 
 def now(arguments: Sequence[str], options: Options) -> None:
-    """Make a base on the first endpoint that archives, wait for it, and print its revision."""
+    """Request a base snapshot from the first endpoint with a backup, wait, and print its revision."""
     if arguments:
         raise CommandError("backup now does not accept any arguments", EXIT_BAD_ARGUMENTS)
     client = open_client(options)
@@ -46,7 +46,7 @@ def _make_base(client: CommandClient) -> MakeBaseResponse:
     has_timeout, problems = "command-timeout" in client.options.given, []
     for endpoint in client.settings.endpoints:
         try:
-            # The base has no time limit, so this call skips an endpoint that does not respond.
+            # MakeBase has no timeout by default, so use a Status RPC to skip unresponsive endpoints.
             client.try_call(rpcs.STATUS, pb.StatusRequest(), endpoint=endpoint)
         except EtcdError as error:
             problems.append(f"{endpoint}: {go_error_text(error)}")

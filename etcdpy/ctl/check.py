@@ -1,6 +1,6 @@
-"""The commands `check perf` and `check datascale`: load tests of a cluster.
+"""The commands `check perf` and `check datascale`, which run load tests against a cluster.
 
-Loads, limits and messages are those of etcdctl. Its progress bars are not implemented.
+The workloads, thresholds and messages match etcdctl's. etcdctl's progress bars are not implemented.
 """
 
 from __future__ import annotations
@@ -41,12 +41,12 @@ PERF_LOADS: Final = {"s": (150, 50), "m": (1000, 200), "l": (8000, 500), "xl": (
 # Total number of puts and number of concurrent clients.
 SCALE_LOADS: Final = {"s": (10_000, 50), "m": (100_000, 200), "l": (1_000_000, 500), "xl": (3_000_000, 1000)}
 SCALE_PAIR_BYTES: Final = 1024
-# `check perf` passes with this share of the requested rate.
+# `check perf` fails unless the throughput exceeds this fraction of the requested rate.
 THROUGHPUT_MIN: Final = 0.9
 SLOWEST_SECONDS_MAX: Final = 0.5
 DEVIATION_SECONDS_MAX: Final = 0.1
 CLEANUP_TIMEOUT_SECONDS: Final = 30.0
-# Concurrent clients share connections.
+# Maximum number of connections; the concurrent clients share them.
 CONNECTIONS_MAX: Final = 16
 MEMORY_METRIC: Final = "process_resident_memory_bytes"
 
@@ -71,7 +71,7 @@ class LoadTest:
         self._rng = random.Random()
         count = min(clients, CONNECTIONS_MAX)
         endpoints = client.settings.endpoints
-        # One client would send all puts over one connection.
+        # Each `CommandClient` uses a single connection, so create several to spread the load.
         self._connections = [
             client.for_endpoint(endpoints[number % len(endpoints)]) for number in range(count)
         ]
@@ -79,9 +79,10 @@ class LoadTest:
         self.duration_s = 0.0
 
     def check_prefix_is_unused(self, quotation_mark: str) -> None:
-        """Raise CommandError if there are keys with the prefix.
+        """Raise CommandError if any key has the test's prefix.
 
-        The message quotes a command. The quotation marks differ between etcdctl's commands.
+        The error suggests a command, enclosed in `quotation_mark`. etcdctl quotes it differently in `check
+        perf` and `check datascale`.
         """
         end = prefix_end(self._prefix)
         response = self._client.call(
@@ -93,7 +94,7 @@ class LoadTest:
             raise CommandError(f"prefix {quote(prefix)} has keys. {hint}", EXIT_INVALID_INPUT)
 
     def run(self, start_times: Iterator[float]) -> None:
-        """Start a put at each of these times, in seconds from now, or later if all clients are busy."""
+        """Start one put at each of `start_times` (seconds from now), or as soon as a client is free."""
         started = time.monotonic()
         with ThreadPoolExecutor(self._clients) as threads:
             for number, start_time in enumerate(start_times):
@@ -114,7 +115,7 @@ class LoadTest:
             self.results.seconds.append(time.monotonic() - started)
 
     def clean_up(self, options: Options) -> None:
-        """Delete the keys, and compact and defragment if the flags say so."""
+        """Delete the test's keys, then compact and defragment if the flags request it."""
         request = pb.DeleteRangeRequest(key=self._prefix, range_end=prefix_end(self._prefix))
         response = self._client.call(rpcs.DELETE_RANGE, request, timeout=CLEANUP_TIMEOUT_SECONDS)
         if options.is_set("auto-compact"):
@@ -150,7 +151,7 @@ def _parse_load(options: Options) -> str:
 
 
 def perf(arguments: Sequence[str], options: Options) -> None:
-    """Put keys at a fixed rate for a minute. Fail if throughput or latency miss the limits."""
+    """Put keys at a fixed rate for a minute. Fail if throughput is too low or latency is too high."""
     rate, clients = PERF_LOADS[_parse_load(options)]
     test = LoadTest(open_client(options), options.text("prefix"), clients, (256, 1024))
     test.check_prefix_is_unused("'")

@@ -1,6 +1,6 @@
 """The client of `etcdpyctl` commands, configured by the global flags and `ETCDCTL_*` variables.
 
-A variable has the same effect as the flag of its name; setting both is an error. Like etcdctl, commands
+A variable has the same effect as the corresponding flag; setting both is an error. As in etcdctl, commands
 validate their arguments before they open the client, so that a connection failure does not hide an invalid
 argument.
 """
@@ -50,17 +50,17 @@ if TYPE_CHECKING:
     Request = TypeVar("Request", bound=Message)
     Response = TypeVar("Response", bound=Message)
 
-# `watch` reads these variables. There are no flags with these names.
+# Environment variables that `watch` reads. They have no corresponding flags.
 WATCH_VARIABLES: Final = ("ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END")
 # etcdctl ignores this variable.
 API_VARIABLE: Final = "ETCDCTL_API"
 SECRET_FLAGS: Final = ("password", "auth-jwt-token")
-# Limits of etcd's Go client, used if the flags are 0.
+# Default message size limits of etcd's Go client, used if the corresponding flag is 0.
 REQUEST_BYTES_MAX: Final = 2 << 20
 RESPONSE_BYTES_MAX: Final = 2**31 - 1
-# The error of the Python gRPC library for a message above the limit.
+# Matches the Python gRPC library's error for a message that exceeds the size limit.
 TOO_LARGE: Final = re.compile(r"CLIENT: (Sent|Received) message larger than max \((\d+ vs\. \d+)\)")
-# Go's names of gRPC codes that are not simply the capitalized words of the code.
+# Go's names for the gRPC status codes where converting the Python name to CamelCase is wrong.
 GO_CODES: Final = {"CANCELLED": "Canceled", "OK": "OK"}
 
 
@@ -86,7 +86,7 @@ class CommandClient:
         self.caller.on_failure = partial(note_failure, settings)
 
     def authenticate(self) -> None:
-        """Fetch an auth token if a user is set. A failure has an exit code of its own, as in etcdctl."""
+        """Fetch an auth token if a user is set. As in etcdctl, a failure exits with EXIT_BAD_CONNECTION."""
         from etcdpy.client.errors import EtcdError
         from etcdpy.client.sync_async import run_sync
 
@@ -97,12 +97,12 @@ class CommandClient:
 
     @property
     def command_timeout(self) -> float:
-        """Timeout in seconds for calls that are expected to be short."""
+        """Timeout in seconds for RPCs that are expected to be short."""
         return self.options.seconds("command-timeout")
 
     @property
     def chosen_timeout(self) -> float | None:
-        """Timeout in seconds for long calls, which have one only if the flag or its variable is set."""
+        """Timeout in seconds for long RPCs; None unless `--command-timeout` or its variable is set."""
         is_set = "command-timeout" in self.options.given or os.environ.get(variable_name("command-timeout"))
         return self.command_timeout if is_set else None
 
@@ -168,10 +168,10 @@ class CommandClient:
 
 
 def open_client(options: Options, *, authenticate: bool = True) -> CommandClient:
-    """Create the client that the global flags describe. Raises CommandError.
+    """Create a client from the global flags. Raises CommandError.
 
     Args:
-        authenticate: fetch the auth token now. Commands that use `for_endpoint` authenticate there.
+        authenticate: fetch the auth token now. Not needed before `for_endpoint`, which fetches its own.
     """
     options = apply_environment(options)
     printer = Printer(options.text("write-out"), options.is_set("hex"))
@@ -223,7 +223,7 @@ def create_client(
 
 
 def apply_environment(options: Options) -> Options:
-    """Return the options with the values of `ETCDCTL_*` variables.
+    """Return the options merged with the values of the `ETCDCTL_*` environment variables.
 
     Raises CommandError if a flag and its variable are both set.
     """
@@ -246,7 +246,7 @@ def apply_environment(options: Options) -> Options:
         elif text := variable_value(flag.name, text):
             try:
                 values[flag.name] = flag.parse(text)
-            except ValueError as error:  # etcdctl also ignores the variable
+            except ValueError as error:  # etcdctl also ignores a variable with an invalid value
                 log_line("warn", "ignored invalid value", environment_variable=variable, error=str(error))
     merged = Options(values, options.given, options.argv)
     if merged.is_set("debug"):
@@ -272,7 +272,7 @@ def _log_flags(values: Mapping[str, Value]) -> None:
 
 
 def read_endpoints(options: Options) -> tuple[str, ...]:
-    """Return the endpoints that DNS lists for `--discovery-srv`, or those of `--endpoints`.
+    """Return the endpoints from the SRV records of `--discovery-srv`, falling back to `--endpoints`.
 
     Raises CommandError.
     """
@@ -292,7 +292,7 @@ def read_endpoints(options: Options) -> tuple[str, ...]:
 
 
 def load_tls(options: TlsOptions) -> Tls | None:
-    """Read the files and return the client's TLS settings, or None for plain TCP. Raises CommandError."""
+    """Load the certificate files. Return the TLS settings, or None for plain TCP. Raises CommandError."""
     try:
         return options.load()
     except (OSError, ValueError) as error:
@@ -317,9 +317,9 @@ def read_tls_options(options: Options) -> TlsOptions:
 def read_credentials(
     options: Options, user: str = "user", password: str = "password"
 ) -> tuple[str, str] | None:
-    """Return the name and password of the user in these two flags, or None if no user is given.
+    """Return the user name and password from the flags named `user` and `password`.
 
-    If the command line contains no password, prompt for it.
+    Return None if no user is given. Prompt for the password if the command line does not contain it.
     """
     name = options.text(user)
     if not name:
@@ -345,7 +345,7 @@ def read_password(prompt: str, *, keep_mark: bool = False) -> str:
 
 
 def go_error_text(error: EtcdError) -> str:
-    """Return the message that etcd's Go client has for an error. The server's text is escaped."""
+    """Format an error as etcd's Go client does, escaping control characters in the server's text."""
     from etcdpy.client.errors import DeadlineExceeded, NotSent
 
     if error.text.startswith("etcdserver: "):

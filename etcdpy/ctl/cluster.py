@@ -35,7 +35,7 @@ def _parse_peer_urls(options: Options) -> list[str]:
 
 
 def member_add(arguments: Sequence[str], options: Options) -> None:
-    """Add a member and print the environment variables with which it has to be started."""
+    """Add a member and print the environment variables needed to start it."""
     if not arguments:
         raise CommandError("member name not provided", EXIT_BAD_ARGUMENTS)
     if len(arguments) > 1:
@@ -126,7 +126,7 @@ def member_list(arguments: Sequence[str], options: Options) -> None:
 
 
 def move_leader(arguments: Sequence[str], options: Options) -> None:
-    """Transfer the leadership to another member. The request has to be sent to the current leader."""
+    """Transfer leadership to another member. One of the endpoints must be the current leader."""
     if len(arguments) != 1:
         raise CommandError("move-leader command needs 1 argument", EXIT_BAD_ARGUMENTS)
     try:

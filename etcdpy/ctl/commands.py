@@ -29,7 +29,7 @@ UTILITY: Final = "Utility commands"
 
 
 def _import_on_run(module: str, function: str) -> Callable[[Sequence[str], Options], None]:
-    """Return a function that imports a module of `etcdpy.ctl` and runs a command's function in it."""
+    """Return a wrapper that imports `etcdpy.ctl.<module>` and runs `function` when it is called."""
 
     def run(arguments: Sequence[str], options: Options) -> None:
         if not options.is_set("debug"):
@@ -51,10 +51,10 @@ def _command(
     example: str = "",
     title: str = "",
 ) -> Command:
-    """Describe a command that runs `function` in `etcdpy.ctl.module`.
+    """Define a command that runs `function` in `etcdpy.ctl.<module>`.
 
     Args:
-        path: names of the groups above the command, and its own name.
+        path: the names of the parent groups and of the command, separated by spaces.
         flags: the command's flags.
         usage: arguments after the command's name in the usage line.
     """
@@ -74,7 +74,7 @@ def _command(
 
 
 def _group(name: str, title: str, about: str, *commands: Command, flags: tuple[Flag, ...] = ()) -> Command:
-    """Describe a group of commands."""
+    """Define a group of commands."""
     short = f"{about}. Use `{NAME} {name} --help` to see subcommands"
     return Command(name, short, flags=flags, commands=commands, parents=(NAME,), long=about, title=title)
 
@@ -373,7 +373,7 @@ ROLLBACK: Final = Command(
     is_addition=True,
 )
 
-# In the order of etcdctl, which determines the order of suggestions for a mistyped name.
+# The commands are in etcdctl's order, which determines the order of suggestions for a mistyped name.
 ROOT: Final = Command(
     NAME,
     "A simple command line client for etcd3.",

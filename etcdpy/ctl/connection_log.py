@@ -1,7 +1,7 @@
-"""Logs why a command cannot connect, on standard error, where etcdctl logs its retries.
+"""Logs the cause of a connection failure to standard error, where etcdctl logs its retries.
 
-The cause is looked for while the command still tries again. It is logged when all endpoints of a client have
-failed, or when the command fails. A command that succeeds at another endpoint logs nothing.
+The diagnosis runs in the background while the command retries. The result is logged once all of a client's
+endpoints have failed, or when the command fails. A command that succeeds on another endpoint logs nothing.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ if TYPE_CHECKING:
     from etcdpy.client.settings import Endpoint, Settings
     from etcdpy.doctor.causes import Failure
 
-    # An endpoint, and the identity of the TLS settings: `make-mirror` has two clients.
+    # An endpoint and the `id` of its TLS settings, which distinguishes the two clients of `make-mirror`.
     Key = tuple[str, int]
 
 DIAGNOSIS_TIMEOUT_S_MAX: Final = 2.0
 
 _failed: set[Key] = set()
-# The causes that are not logged yet.
+# Diagnoses that have not been logged yet.
 _diagnoses: dict[Key, Future[Failure | None]] = {}
 _writers: list[Future[None]] = []
 
 
 def note_failure(settings: Settings, endpoint: Endpoint) -> None:
-    """Begin to look for the cause after the first failed attempt at an endpoint."""
+    """Record a failed connection attempt. The first failure of an endpoint starts its diagnosis."""
     from etcdpy.doctor import threads
 
     key = (endpoint.text, id(settings.tls))
@@ -42,14 +42,14 @@ def note_failure(settings: Settings, endpoint: Endpoint) -> None:
 
 
 def write_causes() -> None:
-    """Log all causes, after waiting for those that are still being looked for."""
+    """Wait for all running diagnoses and log the causes that they found."""
     for writer in _writers:
         writer.result()
     _write(list(_diagnoses))
 
 
 def forget_failures() -> None:
-    """Prepare for another command in this process."""
+    """Reset the module's state, so that another command can run in this process."""
     _failed.clear()
     _diagnoses.clear()
     _writers.clear()

@@ -1,7 +1,7 @@
 """Commands that have moved to `etcdpyutl`: `snapshot restore`, `snapshot status` and `defrag --data-dir`.
 
-They are not in the command tree, so help pages and completions omit them. This module is imported only when
-that tree has no command to run.
+They are not in the regular command tree, so help pages and completions omit them. This module is imported
+only when parsing with the regular tree finds no command to run.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def is_requested(command: Command | None, argv: Sequence[str]) -> bool:
-    """Return whether a command line that was understood up to `command` may name a moved command."""
+    """Return whether `argv` may name a moved command, given that parsing stopped at `command`."""
     if command is SNAPSHOT:
         words = [word for word in argv if word not in ("", "s")]  # `s` abbreviates `save`
         return any(name.startswith(word) for name in ("restore", "status") for word in words)
@@ -27,7 +27,7 @@ def is_requested(command: Command | None, argv: Sequence[str]) -> bool:
 
 
 def command_tree() -> Command:
-    """Return the command tree with the moved commands."""
+    """Return the command tree extended with the moved commands."""
     from etcdpy.utl.commands import RESTORE_FLAGS
 
     moved = (_moved("snapshot restore", RESTORE_FLAGS), _moved("snapshot status", ()))
@@ -51,7 +51,7 @@ def _moved(path: str, flags: tuple[Flag, ...]) -> Command:
 
 
 def _defrag() -> Command:
-    """Return `defrag` with the flag `--data-dir`. If that is empty, the command defragments the endpoints."""
+    """Return `defrag` extended with `--data-dir`. If the flag is empty, it defragments the endpoints."""
     online, data_dir = ROOT.child("defrag"), Flag("data-dir", "", _warning("defrag"))
     assert online is not None
 

@@ -1,4 +1,4 @@
-"""The command `doctor`: what is wrong with a cluster, and what to do about it."""
+"""The command `doctor`, which diagnoses problems in a cluster and suggests remedies."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ if TYPE_CHECKING:
     from etcdpy.commandline.parser import Options
 
 FORMATS: Final = ("simple", "table", "json")
-# A hash reads the whole database.
+# Minimum timeout for `--hash`, because computing a hash reads the whole database.
 HASH_TIMEOUT_S_MIN: Final = 60.0
 
 
 def doctor(arguments: Sequence[str], options: Options) -> None:
-    """Print the findings. The exit code is that of the worst one."""
+    """Examine the cluster and print the findings. The most severe finding determines the exit code."""
     if arguments:
         raise CommandError("doctor command accepts no arguments; use --endpoints", EXIT_BAD_ARGUMENTS)
     with closing(open_client(options, authenticate=False)) as client:
@@ -40,7 +40,7 @@ def doctor(arguments: Sequence[str], options: Options) -> None:
     if options.is_set("hash"):
         access = Access(settings, hash_timeout_s=max(client.command_timeout, HASH_TIMEOUT_S_MIN))
     report = judge(gather(access))
-    # The commands of remedies name their endpoints, which leaves out stopped members and other clusters.
+    # Suggested commands set their own `--endpoints`, to exclude stopped members and other clusters.
     flags = [one for one in connection_flags(options) if not one.startswith("--endpoints=")]
     program = Program(flags, "ETCDCTL_ENDPOINTS" in os.environ)
     if printer.format == "json":

@@ -1,4 +1,4 @@
-"""Formats the report of `doctor` for one screen: the verdict, the members, and each remedy once."""
+"""Formats the `doctor` report to fit one screen: the verdict, the members, and findings grouped by remedy."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def _findings(report: Report, program: Program) -> Iterator[str]:
     for (heading, advice, command), findings in groups.items():
         yield _paragraph(f"{heading}: {' '.join(finding.text for finding in findings)}", "    ")
         reference = f"See {page_of(findings[0].code)}"
-        if command:  # it stays on one line, so that it can be copied
+        if command:  # do not wrap the command, so that it can be copied
             yield f"{_paragraph(advice, '    ', '  > ')}      {command}\n    {reference}\n"
         else:
             yield _paragraph(f"{advice} {reference}", "    ", "  > ")

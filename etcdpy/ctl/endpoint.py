@@ -31,7 +31,7 @@ PROBE_KEY: Final = b"health"
 
 
 def _select_endpoints(client: CommandClient) -> tuple[str, ...]:
-    """Return the endpoints of the command line, or with `--cluster` those of all members."""
+    """Return the endpoints from the command line or, with `--cluster`, the client URLs of all members."""
     if not client.options.is_set("cluster"):
         return client.settings.endpoints
     try:
@@ -39,7 +39,7 @@ def _select_endpoints(client: CommandClient) -> tuple[str, ...]:
     except EtcdError as error:
         text = f"failed to fetch endpoints from etcd cluster member list: {go_error_text(error)}"
         raise CommandError(text) from error
-    # A URL with control characters leads nowhere, and is printed in the error.
+    # Escape control characters: such a URL is unreachable anyway, and the error message prints it.
     return tuple(printable(url) for member in response.members for url in member.clientURLs)
 
 
@@ -83,7 +83,7 @@ def _check_health(client: CommandClient, endpoint: str) -> responses.EndpointHea
 
 
 def _describe_alarms(client: CommandClient) -> str:
-    """Return an error text that lists the active alarms, or an empty text if there are none."""
+    """Return an error message that lists the active alarms, or an empty string if there are none."""
     try:
         response = client.try_call(rpcs.ALARM, GET_ALARMS)
     except EtcdError:

@@ -1,6 +1,6 @@
-"""Formats responses for etcdctl's `--write-out=fields`: one line `"Name" : value` for each field.
+"""Formats responses for etcdctl's `--write-out=fields`, which prints a `"Name" : value` line per field.
 
-There is one generator of lines for each kind of response. `in_hex` is the value of `--hex`.
+Each response type has a generator that yields its lines. `in_hex` is the value of `--hex`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def header(response: Any, in_hex: bool) -> Iterator[str]:
-    """Yield the response header, which is all that many responses contain."""
+    """Yield the fields of the response header. Many responses contain nothing else."""
     fields: pb.ResponseHeader = response.header
     yield f'"ClusterID" : {_id(fields.cluster_id, in_hex)}'
     yield f'"MemberID" : {_id(fields.member_id, in_hex)}'
@@ -108,7 +108,7 @@ def grant(response: pb.LeaseGrantResponse | pb.LeaseKeepAliveResponse, in_hex: b
 
 
 def time_to_live(response: pb.LeaseTimeToLiveResponse, in_hex: bool) -> Iterator[str]:
-    """Yield the id, the times and the keys of a lease."""
+    """Yield a lease's id, remaining TTL, granted TTL and keys."""
     yield from header(response, in_hex)
     yield f'"ID" : {_lease_id(response.ID, in_hex)}'
     yield f'"TTL" : {response.TTL}'
@@ -148,7 +148,7 @@ def alarms(response: pb.AlarmResponse, in_hex: bool) -> Iterator[str]:
 
 
 def alarm_name(alarm: pb.AlarmMember) -> str:
-    """Return the name of an alarm, such as `NOSPACE`, or its number if this version does not know it."""
+    """Return the name of an alarm, such as `NOSPACE`, or its number if the alarm type is unknown."""
     kind: Any = type(alarm).DESCRIPTOR.fields_by_name["alarm"].enum_type
     known = kind.values_by_number.get(alarm.alarm)
     return str(known.name) if known is not None else str(alarm.alarm)

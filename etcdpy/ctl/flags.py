@@ -9,7 +9,8 @@ from typing import Final
 
 from etcdpy.commandline.parser import Flag, Seconds
 
-# Stops the gRPC library from logging failed handshakes. It reads the variable when it is imported.
+# Environment variable that stops the gRPC library from logging failed handshakes. It must be set before
+# `grpc` is imported.
 LIBRARY_LOG: Final = ("GRPC_VERBOSITY", "NONE")
 
 GLOBAL: Final = (

@@ -1,9 +1,9 @@
 """Converts responses to the JSON of etcdctl's `--write-out=json`.
 
-etcdctl passes the Go structs generated from etcd's protobuf files to `encoding/json`. This differs from
-protobuf's own JSON: fields that are zero are omitted, 64-bit numbers are not quoted, enumerations are
-numbers, and a oneof is an object that contains the field that is set. Lease and watch responses are structs
-of etcd's Go client with field names of their own.
+etcdctl passes the Go structs generated from etcd's protobuf files to `encoding/json`. The result differs from
+protobuf's JSON mapping: zero fields are omitted, 64-bit integers are not quoted, enums are numbers, and a
+oneof is an object containing the field that is set. Lease and watch responses are structs of etcd's Go
+client, which have different field names.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ JsonObject = dict[str, object]
 
 
 def message_json(message: Message) -> JsonObject:
-    """Convert a protobuf message. The fields are ordered by their numbers."""
+    """Convert a protobuf message to a JSON object, in field number order."""
     fields: JsonObject = {}
     for field in _sorted_fields(message):
         oneof = field.containing_oneof
@@ -58,7 +58,7 @@ def grant_json(response: pb.LeaseGrantResponse) -> JsonObject:
 
 
 def keep_alive_json(response: pb.LeaseKeepAliveResponse) -> JsonObject:
-    """Convert the renewal of a lease."""
+    """Convert a lease keep-alive response."""
     return {**_header_json(response), "ID": response.ID, "TTL": response.TTL}
 
 
@@ -89,7 +89,7 @@ def watch_json(response: pb.WatchResponse) -> JsonObject:
 
 
 def membership_json_with_hex_ids(response: Any) -> JsonObject:
-    """Convert the response to a membership command with `--hex`: all ids are hexadecimal text."""
+    """Convert a membership response for `--hex`, which formats all ids as hexadecimal strings."""
     header = response.header
     fields: JsonObject = {
         "header": {

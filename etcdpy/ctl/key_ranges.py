@@ -1,4 +1,4 @@
-"""The field `range_end` in requests of `etcdpyctl`: "no upper bound", or the end from `client.keys`."""
+"""Values for the `range_end` field of `etcdpyctl` requests: unbounded, or the end of a prefix."""
 
 from __future__ import annotations
 

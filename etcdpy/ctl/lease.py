@@ -60,7 +60,7 @@ def revoke(arguments: Sequence[str], options: Options) -> None:
 
 
 def time_to_live(arguments: Sequence[str], options: Options) -> None:
-    """Print the granted and the remaining time of a lease."""
+    """Print the granted and the remaining TTL of a lease."""
     if len(arguments) != 1:
         raise CommandError("lease timetolive command needs lease ID as argument", EXIT_BAD_ARGUMENTS)
     from etcdpy.client import rpcs
@@ -82,7 +82,7 @@ def leases(arguments: Sequence[str], options: Options) -> None:
 
 
 def keep_alive(arguments: Sequence[str], options: Options) -> None:
-    """Renew a lease until it expires or is revoked, or with `--once` a single time."""
+    """Keep renewing a lease until it expires or is revoked. With `--once`, renew it only once."""
     if len(arguments) != 1:
         raise CommandError("lease keep-alive command needs lease ID as argument", EXIT_BAD_ARGUMENTS)
     lease = _parse_lease_id(arguments[0])

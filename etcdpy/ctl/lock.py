@@ -1,7 +1,7 @@
-"""The commands `lock` and `elect`, on the waiting line of the client library.
+"""The commands `lock` and `elect`, built on the client library's `Election`.
 
-They hold the lock or the leadership only while their lease is held, and exit with an error as soon as it is
-lost. Like etcdctl, they wait for the cluster without a timeout.
+The lock or leadership depends on a lease, and the commands exit with an error as soon as the lease is lost.
+As in etcdctl, they wait for the cluster without a timeout.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ KEY_IS_GONE: Final = "mutex: session is expired"
 
 
 class LibraryCalls(LineCalls, SyncMixin):
-    """The calls of the client library on the connection of a command, without a timeout."""
+    """Runs the client library's methods over a command's connection, without a timeout."""
 
     def __init__(self, client: CommandClient) -> None:
         self._caller = client.caller
@@ -48,9 +48,9 @@ class LibraryCalls(LineCalls, SyncMixin):
 
 
 class Candidate:
-    """Our entry in the line for a name. A lock is an election without proposals.
+    """This process's entry in the wait queue of a lock or election. A lock has an empty proposal.
 
-    Methods raise CommandError, with `expired_text` if the lease is lost.
+    Methods raise CommandError. If the lease is lost, the message is `expired_text`.
     """
 
     def __init__(self, client: CommandClient, name: str, ttl: int, expired_text: str) -> None:
@@ -67,16 +67,16 @@ class Candidate:
             raise CommandError(self._expired_text)
 
     def wait_for_turn(self, proposal: str = "") -> BackgroundWork:
-        """Wait until our key is the oldest, or raise an error after a signal."""
+        """Wait until our key is the oldest in the queue. Raise CommandError on SIGINT or SIGTERM."""
         work = BackgroundWork(lambda: self._campaign(proposal))
         if work.wait(self.check) == "signal":
-            # No key remains then, even if it is still being written.
+            # Revoking the lease leaves no key behind, even if the key's put is still in flight.
             self._client.call(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self.lease.id))
             raise CommandError("context canceled")
         return work
 
     def hold_until_signal(self, work: BackgroundWork) -> None:
-        """Print our key, wait for a signal and release."""
+        """Print our key, wait for SIGINT or SIGTERM, then release the lock or leadership."""
         response = self._client.call(rpcs.RANGE, pb.RangeRequest(key=self.entry.key), no_timeout=True)
         if not response.kvs:
             raise CommandError(KEY_IS_GONE)
@@ -101,7 +101,7 @@ class Candidate:
 
 
 class BackgroundWork:
-    """Runs a function in a thread, and waits for its end or for a signal."""
+    """Runs a function in a thread and waits until it returns or a signal arrives."""
 
     def __init__(self, work: Callable[[], object]) -> None:
         self._events: queue.SimpleQueue[str] = queue.SimpleQueue()
@@ -120,7 +120,7 @@ class BackgroundWork:
 
     def wait(self, check: Callable[[], None] = lambda: None) -> str:
         """Return the next event, `done` or `signal`. Raises the CommandError of `work` or of `check`."""
-        # Python runs signal handlers only between blocking calls, so each call has to be short.
+        # Python runs signal handlers only between blocking calls, so poll with a short timeout.
         while True:
             try:
                 event = self._events.get(timeout=POLL_SECONDS)
@@ -134,7 +134,7 @@ class BackgroundWork:
 
 
 def lock(arguments: Sequence[str], options: Options) -> None:
-    """Acquire a lock and hold it while a command runs, or without a command until a signal arrives.
+    """Acquire a lock and hold it while a command runs or, if none is given, until a signal arrives.
 
     If the lock is lost, the command is terminated.
     """
@@ -162,7 +162,7 @@ def lock(arguments: Sequence[str], options: Options) -> None:
 
 
 def elect(arguments: Sequence[str], options: Options) -> None:
-    """Take part in an election and lead until a signal arrives, or with `--listen` print the leaders."""
+    """Campaign in an election and lead until a signal arrives. With `--listen`, only print the leaders."""
     if len(arguments) not in (1, 2):
         text = "elect takes one election name argument and an optional proposal argument"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
@@ -182,7 +182,7 @@ def elect(arguments: Sequence[str], options: Options) -> None:
 
 
 def _print_leaders(client: CommandClient, name: str) -> None:
-    """Print the proposal of each leader, until a call fails."""
+    """Print the proposal of each new leader until an RPC fails."""
     election = Election(LibraryCalls(client), _raw(name), DEFAULT_TTL_SECONDS, None)
     with _command_errors():
         for header, leader in iterate_sync(election._observe()):
@@ -194,7 +194,7 @@ def _print_leaders(client: CommandClient, name: str) -> None:
 
 @contextlib.contextmanager
 def _command_errors() -> Iterator[None]:
-    """Raise the errors of the client library as CommandError, with the texts of etcdctl."""
+    """Convert the client library's errors to CommandError, with etcdctl's messages."""
     try:
         yield
     except EtcdError as error:

@@ -1,4 +1,4 @@
-"""Entry point of `etcdpyctl`: runs the command that the command line names and reports errors.
+"""Entry point of `etcdpyctl`: parses the command line, runs the command and reports errors.
 
 Also contains the commands that need no cluster: `version`, `completion` and `options`.
 """
@@ -48,7 +48,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             sys.stderr.write("Error: " + printable(str(error), keep="\n\t") + "\n")
         return error.code
     except UnicodeEncodeError:
-        # The exception would quote a password.
+        # Do not print the exception, because its text could contain a password.
         sys.stderr.write("Error: names, passwords and URLs must be UTF-8; convert the input to it\n")
         return EXIT_ERROR
     return 0
@@ -58,7 +58,8 @@ def run() -> None:
     """Run the console script. Exit at once instead of waiting for threads and open connections."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
-            stream.reconfigure(encoding="utf-8", errors=stream.errors, newline="\n")  # as Go, on any system
+            # Like a Go program, write UTF-8 and LF on every platform
+            stream.reconfigure(encoding="utf-8", errors=stream.errors, newline="\n")
     code = main()
     try:
         sys.stdout.flush()

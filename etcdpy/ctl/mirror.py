@@ -49,7 +49,7 @@ class Mirror:
         return key.replace(self._prefix, self._new_prefix, 1)
 
     def copy_all(self) -> int:
-        """Copy all keys at one revision. Return the revision."""
+        """Copy a consistent snapshot of all keys with the prefix, and return its revision."""
         start, end = self._range
         revision = 0
         while True:
@@ -65,7 +65,7 @@ class Mirror:
             start = response.kvs[-1].key + b"\0"
 
     def follow(self, revision: int) -> None:
-        """Copy all changes from a revision on, until the watch ends. Raises CommandError."""
+        """Copy all changes starting at `revision`, until the watch ends. Raises CommandError."""
         start, end = self._range
         watch = ResumingWatch(
             self._source, pb.WatchCreateRequest(key=start, range_end=end, start_revision=revision)
@@ -81,9 +81,9 @@ class Mirror:
             raise CommandError(go_error_text(error)) from error
 
     def _transactions(self, events: Iterable[kv.Event]) -> Iterator[list[pb.RequestOp]]:
-        """Yield the operations of each transaction.
+        """Group events into transactions and yield the operations of each.
 
-        There is one transaction for each revision, or several if it has more events than `ops_max`.
+        Each revision becomes one transaction, or several if the revision has more than `ops_max` events.
         """
         batch: list[pb.RequestOp] = []
         revision = 0
@@ -105,7 +105,7 @@ class Mirror:
 
 
 def make_mirror(arguments: Sequence[str], options: Options) -> None:
-    """Copy until an error occurs. Print the number of copied keys every 30 seconds."""
+    """Mirror keys until an error occurs. Print the number of copied keys every 30 seconds."""
     if len(arguments) != 1:
         raise CommandError("make-mirror takes one destination argument", EXIT_BAD_ARGUMENTS)
     source = open_client(options)

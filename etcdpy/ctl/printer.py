@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from etcdpy.proto import kv_pb2 as kv
 
-    # Headings and rows.
+    # A table's column headings and rows.
     Table = tuple[list[str], list[list[str]]]
 
 __all__ = ["Output", "Printer", "write"]
@@ -28,9 +28,9 @@ FORMATS: Final = ("fields", "json", "protobuf", "simple", "table")
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """A result with one function for each format that it supports; only the selected one is called.
+    """A command's result, with one render function per supported format. Only the selected one is called.
 
-    `fields` yields the lines of the format `fields`; its argument is the value of `--hex`.
+    The `fields` function takes the value of `--hex` and yields lines.
     """
 
     simple: Callable[[], bytes | str] | None = None
@@ -49,7 +49,7 @@ class Printer:
     values_only: bool = False
 
     def check_format(self) -> None:
-        """Raise CommandError if no command supports the format."""
+        """Raise CommandError if the output format is unknown."""
         if self.format not in FORMATS:
             raise CommandError("unsupported output format", EXIT_BAD_FEATURE)
 
@@ -96,7 +96,7 @@ def write(text: bytes | str) -> None:
         sys.stdout.buffer.write(data)
         sys.stdout.buffer.flush()
     except OSError as error:
-        if error.errno in (errno.EPIPE, errno.EINVAL):  # how Windows reports that the reader has exited
+        if error.errno in (errno.EPIPE, errno.EINVAL):  # Windows reports a broken pipe with these errors
             os._exit(EXIT_ERROR)
         raise CommandError(f"write /dev/stdout: {(error.strerror or '').lower()}") from error
 

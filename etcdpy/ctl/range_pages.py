@@ -1,4 +1,4 @@
-"""Reads all keys with a prefix in small pages, each of which costs the server little."""
+"""Reads all keys with a prefix in small pages, to keep each request cheap for the server."""
 
 from __future__ import annotations
 
@@ -16,20 +16,21 @@ if TYPE_CHECKING:
 
     Read = Callable[[pb.RangeRequest], pb.RangeResponse]
 
-# The size of values is known only afterwards, so pages start small and shrink after large ones.
+# Value sizes are unknown in advance, so the page limit starts small and shrinks after large values.
 PAGE_KEYS_FIRST: Final = 4
 PAGE_KEYS_MAX: Final = 256
 PAGE_BYTES: Final = 2 << 20
-# A range with more keys is narrowed.
+# Narrow the requested key range if it contains more keys than this.
 RANGE_KEYS_MAX: Final = 4096
 FIRST_KEY: Final = b"\0"
 
 
 def read_pages(read: Read, prefix: bytes, keys_max: int = 0) -> Iterator[Sequence[KeyValue]]:
-    """Yield all keys with a prefix, in order. `keys_max` replaces `PAGE_KEYS_MAX`.
+    """Yield all keys with a prefix in order, page by page. `keys_max` overrides `PAGE_KEYS_MAX`.
 
-    etcd visits all keys of a range to count them, whatever the limit. So each request covers only the keys
-    that share `width` bytes with the last one. The window narrows if it is crowded, and widens at its end.
+    etcd visits every key in a range to count them, regardless of the limit. Each request therefore covers
+    only the keys that share their first `width` bytes with the last key read. This window narrows when it
+    contains too many keys and widens when it is exhausted.
     """
     last, width, limit = prefix, len(prefix), PAGE_KEYS_FIRST
     start, final_end = prefix or FIRST_KEY, prefix_end(prefix)

@@ -1,7 +1,7 @@
-"""Describes each response of the server as an `Output`: its text, JSON, fields, protobuf and table.
+"""Wraps each server response in an `Output`, which renders it as text, JSON, fields, protobuf or a table.
 
-There is one function for each kind of response. The bytes of every format equal those of etcdctl 3.7,
-except that control characters in names, URLs, versions and errors are escaped. Keys and values are not.
+There is one function per response type. Every format matches etcdctl 3.7 byte for byte, except that control
+characters in names, URLs, versions and errors are escaped. Keys and values are never escaped.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
     from etcdpy.proto import kv_pb2 as kv
     from etcdpy.proto import rpc_pb2 as pb
 
-# This role has all permissions without any grant.
+# The root role has all permissions implicitly.
 ROOT_ROLE: Final = "root"
 
 
 def confirmation(response: Any, text: str, *, has_fields: bool = True) -> Output:
-    """Describe a response without data of its own; the simple format prints `text`."""
+    """Return the output for a response that has no payload. The simple format prints `text`."""
     return _message(response, lambda: text + "\n", fields_format.header if has_fields else None)
 
 
@@ -44,12 +44,12 @@ def _message(
 
 
 def get(response: pb.RangeResponse, printer: Printer) -> Output:
-    """Describe the response to `get`: keys and values."""
+    """Return the output of `get`: keys and values."""
     return _message(response, lambda: printer.format_pairs(response.kvs), fields_format.get)
 
 
 def put(response: pb.PutResponse, printer: Printer) -> Output:
-    """Describe the response to `put`: `OK`, and with `--prev-kv` the previous pair."""
+    """Return the output of `put`: `OK`, followed by the previous pair if `--prev-kv` is set."""
     return _message(response, lambda: _put_text(response, printer), fields_format.put)
 
 
@@ -58,7 +58,7 @@ def _put_text(response: pb.PutResponse, printer: Printer) -> bytes:
 
 
 def delete(response: pb.DeleteRangeResponse, printer: Printer) -> Output:
-    """Describe the response to `del`: the number of deleted keys, and with `--prev-kv` the deleted pairs."""
+    """Return the output of `del`: the number of deleted keys, and the pairs if `--prev-kv` is set."""
     return _message(response, lambda: _delete_text(response, printer), fields_format.delete)
 
 
@@ -67,7 +67,7 @@ def _delete_text(response: pb.DeleteRangeResponse, printer: Printer) -> bytes:
 
 
 def txn(response: pb.TxnResponse, printer: Printer) -> Output:
-    """Describe the response to `txn`: whether the comparisons held, and the response of each operation."""
+    """Return the output of `txn`: whether the comparisons succeeded, and each operation's response."""
     return _message(response, lambda: _txn_text(response, printer), fields_format.txn)
 
 
@@ -87,7 +87,7 @@ def _txn_text(response: pb.TxnResponse, printer: Printer) -> bytes:
 
 
 def watch(response: pb.WatchResponse, printer: Printer) -> Output:
-    """Describe the events of a watch response. A progress notification has none."""
+    """Return the output for the events in a watch response. A progress notification has no events."""
     return Output(
         simple=lambda: b"".join(_event_text(event, printer) for event in response.events),
         json=lambda: json_format.watch_json(response),
@@ -102,7 +102,7 @@ def _event_text(event: kv.Event, printer: Printer) -> bytes:
 
 
 def grant(response: pb.LeaseGrantResponse) -> Output:
-    """Describe the response to `lease grant`."""
+    """Return the output of `lease grant`."""
     return _lease(
         response,
         f"lease {response.ID:016x} granted with TTL({response.TTL}s)",
@@ -112,7 +112,7 @@ def grant(response: pb.LeaseGrantResponse) -> Output:
 
 
 def keep_alive(response: pb.LeaseKeepAliveResponse) -> Output:
-    """Describe the renewal of a lease."""
+    """Return the output of `lease keep-alive` for one renewal."""
     return _lease(
         response,
         f"lease {response.ID:016x} keepalived with TTL({response.TTL})",
@@ -122,7 +122,7 @@ def keep_alive(response: pb.LeaseKeepAliveResponse) -> Output:
 
 
 def time_to_live(response: pb.LeaseTimeToLiveResponse, *, keys: bool) -> Output:
-    """Describe the granted and the remaining time of a lease; `keys` adds the keys attached to it."""
+    """Return the output of `lease timetolive`. If `keys` is set, it includes the attached keys."""
     lease = f"lease {response.ID:016x}"
     times = f"granted with TTL({response.grantedTTL}s), remaining({response.TTL}s)"
     if response.grantedTTL == 0 and response.TTL == -1:
@@ -141,7 +141,7 @@ def time_to_live(response: pb.LeaseTimeToLiveResponse, *, keys: bool) -> Output:
 
 
 def leases(response: pb.LeaseLeasesResponse) -> Output:
-    """Describe the list of leases."""
+    """Return the output of `lease list`."""
     lines = [f"found {len(response.leases)} leases", *(f"{lease.ID:016x}" for lease in response.leases)]
     return _lease(
         response,
@@ -164,7 +164,7 @@ def _lease(
 
 
 def member_change(response: Any, text: str, printer: Printer) -> Output:
-    """Describe the response to a command that changes the membership; the simple format prints `text`."""
+    """Return the output of a command that changes the membership. The simple format prints `text`."""
     return Output(
         simple=lambda: text + "\n",
         json=lambda: _membership_json(response, printer),
@@ -173,7 +173,7 @@ def member_change(response: Any, text: str, printer: Printer) -> Output:
 
 
 def member_list(response: pb.MemberListResponse, printer: Printer) -> Output:
-    """Describe the list of members."""
+    """Return the output of `member list`."""
     headings = ["ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"]
     rows = [
         [
@@ -228,10 +228,10 @@ class EndpointHash:
 
 
 def endpoint_health(results: list[EndpointHealth]) -> Output:
-    """Describe the health of endpoints.
+    """Return the output of `endpoint health`.
 
-    The simple format is missing here because it goes to standard output and standard error; see
-    `endpoint.health`.
+    `endpoint.health` prints the simple format itself, because that format uses both standard output and
+    standard error.
     """
     headings = ["endpoint", "health", "took", "error"]
     return Output(
@@ -249,7 +249,7 @@ def endpoint_health(results: list[EndpointHealth]) -> Output:
 
 
 def endpoint_status(results: list[EndpointStatus]) -> Output:
-    """Describe the status of endpoints: version, sizes, leader, term, index and errors."""
+    """Return the output of `endpoint status`: version, sizes, leader, term, index and errors."""
     headings = ["endpoint", "ID", "version", "storage version", "db size", "in use", "percentage not in use"]
     headings += [
         "quota",
@@ -290,7 +290,7 @@ def _status_row(endpoint: str, status: pb.StatusResponse) -> list[str]:
 
 
 def endpoint_hash(results: list[EndpointHash]) -> Output:
-    """Describe the HashKV of endpoints."""
+    """Return the output of `endpoint hashkv`."""
     rows = [
         [result.endpoint, str(result.response.hash), str(result.response.hash_revision)] for result in results
     ]
@@ -318,7 +318,7 @@ def _bool_text(value: bool) -> str:
 
 
 def alarms(response: pb.AlarmResponse) -> Output:
-    """Describe active alarms."""
+    """Return the output for a list of alarms."""
     return _message(
         response,
         lambda: "".join(
@@ -330,31 +330,31 @@ def alarms(response: pb.AlarmResponse) -> Output:
 
 
 def auth_status(response: pb.AuthStatusResponse) -> Output:
-    """Describe whether authentication is enabled, and the revision of the auth store."""
+    """Return the output of `auth status`: whether authentication is enabled, and the auth revision."""
     text = f"Authentication Status: {_bool_text(response.enabled)}\nAuthRevision: {response.authRevision}"
     return confirmation(response, text, has_fields=False)
 
 
 def user(response: pb.AuthUserGetResponse, name: str) -> Output:
-    """Describe a user: name and roles."""
+    """Return the output of `user get`: the user's name and roles."""
     roles = "".join(f" {printable(role)}" for role in response.roles)
     return confirmation(response, f"User: {name}\nRoles:{roles}", has_fields=False)
 
 
 def users(response: pb.AuthUserListResponse) -> Output:
-    """Describe the list of users."""
+    """Return the output of `user list`."""
     return _message(response, lambda: "".join(f"{printable(name)}\n" for name in response.users), None)
 
 
 def roles(response: pb.AuthRoleListResponse) -> Output:
-    """Describe the list of roles."""
+    """Return the output of `role list`."""
     return _message(
         response, lambda: "".join(f"{printable(name)}\n" for name in response.roles), fields_format.roles
     )
 
 
 def role(response: pb.AuthRoleGetResponse, name: str) -> Output:
-    """Describe a role: the key ranges that it may read and write."""
+    """Return the output of `role get`: the key ranges that the role may read and write."""
     return _message(response, lambda: _role_text(response, name), fields_format.role)
 
 

@@ -78,7 +78,7 @@ def _receive_snapshot(client: CommandClient, file: BinaryIO, timeout: float | No
         raise CommandError(go_error_text(error), EXIT_INTERRUPTED) from error
     except OSError as error:
         raise CommandError(f"could not write {file.name} ({error.strerror})", EXIT_INTERRUPTED) from error
-    # The database consists of pages of at least 512 bytes; the stream ends with its SHA-256, which has 32.
+    # The database size is a multiple of 512 bytes, and the stream ends with a 32-byte SHA-256 checksum.
     if size % 512 != 32:
         raise CommandError(f"sha256 checksum not found [bytes: {size}]", EXIT_INTERRUPTED)
     return version

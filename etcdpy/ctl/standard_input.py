@@ -1,7 +1,7 @@
-"""Lines of standard input in the encodings that editors and shells write.
+"""Reads lines from standard input in any encoding that editors and shells commonly write.
 
-UTF-16 and UTF-32 are converted. All other bytes are kept, because keys and values need not be UTF-8. The
-value of `put` is no text and does not pass through this module.
+UTF-16 and UTF-32 are converted. Other input is kept byte for byte, because keys and values need not be UTF-8.
+The value of `put` is binary data and does not pass through this module.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ _started: WeakSet[TextIO] = WeakSet()
 
 
 def read_line(*, keep_mark: bool = False) -> str:
-    """Return the next line with its line end, or an empty text at the end. Raises CommandError.
+    """Return the next line, including its newline, or an empty string at EOF. Raises CommandError.
 
     Args:
-        keep_mark: do not remove the byte order mark of UTF-8 from the first line.
+        keep_mark: keep a UTF-8 byte order mark at the start of the first line.
     """
     stream: TextIO | None = sys.stdin
-    if stream is None:  # it was closed before the start
+    if stream is None:  # standard input was closed when the process started
         return ""
     is_first = stream not in _started
     if is_first:

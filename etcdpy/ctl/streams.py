@@ -1,7 +1,7 @@
-"""Lease renewals and watches of `etcdpyctl`: unlike those of `client`, they return the server's responses.
+"""Lease renewals and watches that expose the server's raw responses, for `etcdpyctl` commands to print.
 
-The commands print these responses. Leases are renewed by the client library's `LeaseStream`. A broken watch
-is created again at the next endpoint and continues after the last revision that it has received.
+Leases are renewed by the client library's `LeaseStream`. A broken watch is recreated on the next endpoint and
+resumes after the last revision received.
 """
 
 from __future__ import annotations
@@ -53,11 +53,11 @@ class BidirectionalStream:
         self._stream.send(request)
 
     def responses(self) -> Iterator[Any]:
-        """Yield the responses. Raises EtcdError; the next stream is then opened at the next endpoint."""
+        """Yield the responses. Raises EtcdError, after which new streams use the next endpoint."""
         try:
             yield from iterate_sync(self._stream.responses())
         except grpc.RpcError as error:
-            if not self._is_closed:  # our own cancellation is no failure of the endpoint
+            if not self._is_closed:  # closing the stream ourselves is not an endpoint failure
                 self._caller.mark_failed(self._endpoint)
             raise error_from_rpc(error) from None
         finally:
@@ -100,7 +100,7 @@ def renewals(client: CommandClient, lease: int) -> Iterator[pb.LeaseKeepAliveRes
     Raises CommandError.
     """
     stream = PrintableLeaseStream(client)
-    # The first response contains the TTL. Like etcdctl, wait for it a second longer than for a connection.
+    # The TTL is unknown until the first response. Like etcdctl, wait for the dial timeout plus one second.
     seconds = int(client.settings.dial_timeout) + 1
     with stream.lock:
         handle = stream.add(lease, seconds, clock())
@@ -152,13 +152,13 @@ class ResumingWatch:
             time.sleep(RETRY_SECONDS)
 
     def _record_position(self, response: pb.WatchResponse) -> None:
-        """Set the revision from which a new stream continues after this response."""
+        """Update the revision at which a new stream would resume after this response."""
         if response.events:
             self._request.start_revision = response.events[-1].kv.mod_revision + 1
         elif response.created and self._request.start_revision:
-            pass  # the events from the requested revision on are still to come
-        elif response.watch_id >= 0:  # a requested progress notification has -1 and may overtake events
-            # A member that is behind reports an older revision, whose events must not be delivered again.
+            pass  # events from the requested start revision have not arrived yet
+        elif response.watch_id >= 0:  # requested progress notifications (id -1) may overtake events
+            # A lagging member reports an older revision. Never move back, or events would be repeated.
             self._request.start_revision = max(self._request.start_revision, response.header.revision + 1)
 
     def request_progress(self) -> None:

@@ -69,7 +69,7 @@ def _prompt(text: str, interactive: bool) -> None:
 
 
 def _read_block() -> Iterator[str]:
-    """Yield the lines up to the next empty line. Raises CommandError if the input ends before."""
+    """Yield the lines up to the next empty line. Raises CommandError if the input ends first."""
     while True:
         line = read_line()
         if not line.endswith("\n"):
@@ -120,9 +120,9 @@ def _malformed(text: str) -> CommandError:
 
 
 def _split_compare(text: str) -> tuple[str, str, str | None]:
-    """Return key, operator and value of `"key") > "value"`.
+    """Split text such as `"key") > "value"` into key, operator and value.
 
-    After a syntax error, the remaining parts are empty.
+    On a syntax error, the value is None and any other unparsed part is empty.
     """
     text = text.lstrip(SPACES)
     try:
@@ -139,7 +139,7 @@ def _split_compare(text: str) -> tuple[str, str, str | None]:
 
 
 def parse_operation(line: str) -> pb.RequestOp:
-    """Parse an operation such as `put key "a value"`, with the flags of that command. Raises CommandError."""
+    """Parse an operation such as `put key "a value"`, including its flags. Raises CommandError."""
     try:
         words = [as_argument(word) for word in split_words(line)]
     except ValueError as error:

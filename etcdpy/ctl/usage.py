@@ -1,4 +1,4 @@
-"""The command `usage`: what fills the database of a member, and what frees space."""
+"""The command `usage`, which shows what takes up space in a member's database and how to free it."""
 
 from __future__ import annotations
 
@@ -29,10 +29,11 @@ if TYPE_CHECKING:
     from etcdpy.commandline.parser import Options
     from etcdpy.ctl.client import CommandClient
 
-# Not in `rpcs`, all of which the gRPC proxy forwards: its clients must not see keys outside their namespace.
+# Defined here because the gRPC proxy forwards every RPC in `rpcs`, and a scan would show the proxy's clients
+# keys outside their namespace.
 SCAN: Final = rpcs.ServerStreamRpc("/etcdpy.Usage/Scan", UsageRequest, UsageResponse)
 FORMATS: Final = ("simple", "table", "json")
-# The flags that advised commands repeat. They leave out passwords and tokens.
+# Flags that are copied into suggested commands. Passwords and tokens are excluded.
 CONNECTION_FLAGS: Final = (
     *("endpoints", "discovery-srv", "discovery-srv-name", "cacert", "cert", "key", "user", "dial-timeout"),
     *("insecure-transport", "insecure-discovery", "insecure-skip-tls-verify"),
@@ -45,7 +46,7 @@ def usage(arguments: Sequence[str], options: Options) -> None:
     client = open_client(options)
     if client.printer.format not in FORMATS:
         raise CommandError(f"{client.printer.format} not supported as output format", EXIT_BAD_FEATURE)
-    # The scan has no time limit, so this call finds an endpoint that responds.
+    # The scan has no timeout by default, so use a Status RPC to find a responsive endpoint first.
     client.call(rpcs.STATUS, pb.StatusRequest())
     endpoint = client.caller.current_endpoint.text
     try:
@@ -78,7 +79,7 @@ def _parse_request(arguments: Sequence[str], options: Options) -> UsageRequest:
 
 
 def _scan(client: CommandClient, endpoint: str, request: UsageRequest) -> UsageReport:
-    """Return the member's own report, or one from range requests if it has none. Raises EtcdError."""
+    """Return the report from the Usage service, falling back to range requests. Raises EtcdError."""
     is_terminal = sys.stderr.isatty()
 
     def show_progress(keys: int) -> None:
@@ -112,7 +113,7 @@ def _receive_report(
 
 
 def connection_flags(options: Options) -> Iterator[str]:
-    """Yield the flags of this command line with which another command reaches the same cluster."""
+    """Yield the connection flags of this command line, for use in a suggested command."""
     for name in CONNECTION_FLAGS:
         if name in options.given:
             match options.values[name]:

@@ -1,8 +1,8 @@
-"""Makes a usage report from range requests, for etcd and other servers without the Usage service.
+"""Builds a usage report from range requests, for etcd and other servers without the Usage service.
 
-One small page is read at a time, from one member, without raft. The pages have no fixed revision, so a
-compaction does not end the scan. History is not read: a watch from the oldest revision would make etcd load
-all of it into memory.
+The scan reads one small page at a time from a single member, with serializable reads. The pages are not
+pinned to a revision, so a compaction cannot abort the scan. History is not read, because a watch from the
+oldest revision would make etcd load the entire history into memory.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def _describe_database(database: DatabaseUsage, status: pb.StatusResponse) -> No
 
 
 def _find_compact_revision(read: Read, key: bytes, revision: int) -> int:
-    """Return the oldest readable revision, by a binary search with one key. 0 if nothing is compacted."""
+    """Find the oldest readable revision by binary search. Return 0 if nothing has been compacted."""
 
     def is_readable(number: int) -> bool:
         try:

@@ -1,4 +1,4 @@
-"""Formats a usage report for people."""
+"""Formats a usage report as human-readable text."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SUMS: Final = ("keys", "live_bytes", "history_bytes", "versions")
 def report_text(
     report: UsageReport, endpoint: str, program: Sequence[str], *, has_borders: bool, is_hex: bool
 ) -> str:
-    """Format a report. `program` is the start of the advised commands: its name and connection flags."""
+    """Format a usage report. Suggested commands start with `program`: the name and connection flags."""
     label = hex_label if is_hex else key_label
     table = table_text if has_borders else _columns_text
     sizes = ["live", "history", "versions"] if report.has_history else ["live"]
@@ -78,7 +78,7 @@ def _prefix_rows(report: UsageReport, label: Label) -> Iterator[list[str]]:
 
 
 def _with_rests(rows: Sequence[PrefixUsage]) -> Iterator[tuple[PrefixUsage, bool]]:
-    """Yield the rows. After those below a prefix comes one with the rest of that prefix, marked True."""
+    """Yield `(row, is_remainder)`. A prefix's child rows are followed by a row for its remaining keys."""
     rests: dict[int, PrefixUsage] = {}
     parents: dict[int, PrefixUsage] = {}
     for row in [*rows, PrefixUsage()]:
@@ -123,7 +123,7 @@ def _advice_lines(report: UsageReport, program: Sequence[str]) -> Iterator[str]:
 
 
 def _columns_text(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """Return a table without borders. The last column has names of any length, the others have numbers."""
+    """Format a borderless table. All columns are numeric except the last, which holds names."""
     rows = [[heading.upper() for heading in headings], *rows]
     widths = [max(10, *map(len, column)) for column in list(zip(*rows, strict=True))[:-1]]
     return _lines(f"{' '.join(map(str.rjust, row, widths))}  {row[-1]}" for row in rows)

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 BAD_ARGUMENT_COUNT: Final = "bad number of arguments"
 # How often `lock` and `elect` check their lease.
 POLL_SECONDS: Final = 0.1
-# Time between SIGTERM and SIGKILL for a command that may not continue.
+# Grace period between SIGTERM and SIGKILL when a child process has to be stopped.
 TERMINATION_SECONDS: Final = 2.0
 
 
@@ -89,7 +89,7 @@ def watch(arguments: Sequence[str], options: Options) -> None:
 
 
 def _read_environment() -> tuple[str, ...]:
-    """Return the key and the range end of `ETCDCTL_WATCH_*`, as far as they are set. Raises CommandError."""
+    """Return the key and range end from `ETCDCTL_WATCH_*`, omitting unset values. Raises CommandError."""
     key, end = (os.environ.get(name, "") for name in WATCH_VARIABLES)
     if end and not key:
         text = f"ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={quote(end)}"
@@ -124,7 +124,7 @@ def _parse_arguments(
 
 
 def _run_interactively(options: Options, keys_from_environment: tuple[str, ...]) -> None:
-    """Read `watch` and `progress` commands from standard input. Each watch has a thread."""
+    """Read `watch` and `progress` commands from standard input. Each watch runs in its own thread."""
     client = open_client(options)
     watches: list[ResumingWatch] = []
     for line in iter(read_line, ""):
@@ -188,7 +188,7 @@ def _print_events(client: CommandClient, stream: ResumingWatch, command: Sequenc
 
 
 def _run_for_event(command: Sequence[str], revision: int, event: kv.Event) -> None:
-    """Run the command with `ETCD_WATCH_*` variables that describe the event. If it fails, end the program."""
+    """Run the command with `ETCD_WATCH_*` variables that describe the event. Exit if the command fails."""
     variables = {
         "ETCD_WATCH_REVISION": str(revision),
         "ETCD_WATCH_EVENT_TYPE": quote(kv.Event.EventType.Name(event.type)),
@@ -207,7 +207,7 @@ def run_command(
 ) -> tuple[int, str]:
     """Run a command with additional environment variables; terminate it when `may_continue` returns False.
 
-    Return its exit code, and the error text that Go's `os/exec` has for a failure.
+    Return its exit code and, if it failed, an error message in the format of Go's `os/exec`.
     """
     # Do not pass on the variable that we set for our own gRPC library.
     environment = {name: value for name, value in os.environ.items() if (name, value) != flags.LIBRARY_LOG}
@@ -230,7 +230,7 @@ def _wait_for_exit(process: subprocess.Popen[bytes], may_continue: Callable[[], 
         while process.poll() is None and (may_continue is None or may_continue()):
             with contextlib.suppress(subprocess.TimeoutExpired):
                 process.wait(None if may_continue is None else POLL_SECONDS)
-        process.terminate()  # like `kill`, this does nothing after the exit
+        process.terminate()  # a no-op if the process has already exited
         with contextlib.suppress(subprocess.TimeoutExpired):
             process.wait(TERMINATION_SECONDS)
     finally:

@@ -1,8 +1,9 @@
-"""`etcdpyctl rollback`: puts keys back as they were, as new writes.
+"""`etcdpyctl rollback`, which restores keys to an earlier state by issuing new writes.
 
-Two revisions matter. The *target* is the one whose keys are put back. The *baseline* is the cluster's
-revision when the command first ran; a key that has changed after it is left alone.
+Two revisions matter. The *target* is the revision to restore. The *baseline* is the cluster's revision when
+the command first ran; keys modified after the baseline are skipped.
 
-`history` and `archive` read keys, `plan` stores the differences between target and baseline, `limits`
-divides them into transactions, `writer` sends those, and `plan_watch` follows all changes after the baseline.
+`history` and `archive` read keys, `plan` stores the differences between target and baseline, `limits` splits
+the differences into transactions, `writer` sends the transactions, and `plan_watch` tracks all changes after
+the baseline.
 """

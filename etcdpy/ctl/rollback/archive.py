@@ -1,4 +1,4 @@
-"""Reads the target of a rollback from an archive, after it has checked that this is the cluster's own."""
+"""Reads the rollback target from a backup archive, after verifying that the archive is this cluster's."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from etcdpy.ctl.rollback.history import History
     from etcdpy.mvcc import Store
 
-# How long to wait for a moment that is not archived yet: three uploads.
+# How long to wait for the target to reach the archive: three upload intervals.
 UPLOAD_WAIT_S: Final = 15.0
 UPLOAD_POLL_S: Final = 1.0
 UNCONFIRMED: Final = (
@@ -45,7 +45,7 @@ UNCONFIRMED: Final = (
 
 @contextmanager
 def open_archive(history: History, options: Options) -> Iterator[tuple[Target, Iterable[KeyValue]]]:
-    """Yield the target that the flags name, and its keys. Raises CommandError or EtcdError."""
+    """Yield the rollback target selected by the flags, and its keys. Raises CommandError or EtcdError."""
     if not is_unix():
         raise CommandError(NEEDS_UNIX.format("--from-backup"))
     try:
@@ -76,7 +76,11 @@ def open_archive(history: History, options: Options) -> Iterator[tuple[Target, I
 
 
 def _find_moment(history: History, archive: Archive, timeline_id: str, moment: Moment) -> TimelineCatalog:
-    """Return the timeline. If the cluster has gone on, wait for the moment and for a revision to compare."""
+    """Return the timeline that contains `moment`.
+
+    If the cluster is ahead of the archive, wait until the archive contains `moment` and ends at a revision
+    that the cluster has not compacted, so that the two can be compared.
+    """
     current, deadline = history.header().revision, time.monotonic() + UPLOAD_WAIT_S
     with Progress("Reading the archive", in_bytes=False):
         while True:
@@ -97,7 +101,7 @@ def _find_moment(history: History, archive: Archive, timeline_id: str, moment: M
 
 
 def _choose_timeline(history: History, catalog: Catalog, timeline_id: str) -> TimelineCatalog:
-    """Return the named timeline, or the only one that can be the cluster's."""
+    """Return the timeline `timeline_id` or, if that is empty, the only one that matches the cluster."""
     candidates = [one for one in catalog.timelines if not one.is_empty]
     if timeline_id or not candidates:
         candidates = [catalog.choose_timeline(timeline_id or None)]
@@ -118,18 +122,21 @@ def _choose_timeline(history: History, catalog: Catalog, timeline_id: str) -> Ti
 
 
 def _check_end(history: History, timeline: TimelineCatalog, target: int) -> bool:
-    """Compare the newest state with the cluster, which is most likely to have that revision still."""
+    """Compare the archive's latest state with the cluster. Return whether the keys confirm a match.
+
+    The latest revision is the one that the cluster is least likely to have compacted.
+    """
     end = timeline.newest()
     if end is None or end.revision == target:
         return False
-    # The target may be readable without the later files, and without the key of a later recipient.
+    # Later files may be unreadable or encrypted for another key. The target does not depend on them.
     with suppress(NotRestorableError, WrongKeyError), _replayed(timeline, Moment()) as replay:
         return check_keys(history, partial(_read, replay.store), replay.revision)
     return False
 
 
 def _replayed(timeline: TimelineCatalog, moment: Moment) -> AbstractContextManager[Replay]:
-    from etcdpy.backup.replay import replayed  # unlike the rest of etcdpyctl, it needs Unix
+    from etcdpy.backup.replay import replayed  # imported late because it requires Unix
 
     return replayed(timeline, moment, progress=Progress)
 

@@ -1,4 +1,4 @@
-"""The steps of `rollback`: compare, show, ask, write, report."""
+"""Runs the steps of `rollback`: compare, preview, confirm, write and report."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ UNCHANGED: Final = "Nothing was changed"
 
 
 def rollback(arguments: Sequence[str], options: Options) -> None:
-    """Put the selected keys back as they were at the target."""
+    """Restore the selected keys to their state at the target revision."""
     selection = parse_selection(arguments, options)
     with closing(_open_client(options)) as client:
         history = History(client, selection)
@@ -49,7 +49,7 @@ def _open_client(options: Options) -> CommandClient:
     client = open_client(options, authenticate=False)
     if client.printer.format not in FORMATS:
         raise CommandError(f"{client.printer.format} not supported as output format", EXIT_BAD_FEATURE)
-    if client.options.number("max-request-bytes") <= 0:  # each value that the server has accepted must fit
+    if client.options.number("max-request-bytes") <= 0:  # must fit any value that the server accepted
         client.close()
         settings = replace(client.settings, max_request_bytes=RESPONSE_BYTES_MAX)
         client = CommandClient(client.options, settings, client.printer)
@@ -82,7 +82,7 @@ def _run(history: History, plan: Plan, options: Options) -> None:
 
 @contextmanager
 def _open_target(history: History, options: Options) -> Iterator[tuple[Target, Iterable[KeyValue]]]:
-    """Yield the target and its keys."""
+    """Yield the rollback target and its keys, from the archive or from the cluster's history."""
     revision = options.number("to-rev")
     _check_past(history, "to-rev", revision)
     if "from-backup" in options.given:
@@ -117,7 +117,7 @@ def _check_past(history: History, flag: str, revision: int) -> None:
 
 
 def _preview(history: History, watch: PlanWatch, report: Report, options: Options) -> tuple[Limits, int]:
-    """Show the plan. Return the limits of a transaction, and the number of transactions."""
+    """Print the plan. Return the transaction limits and the number of transactions needed."""
     plan, limits, forbidden = report.plan, Limits(1, 0), None
     with watch.lock:
         watch.check()
@@ -140,11 +140,11 @@ def _has_terminal() -> bool:
 
 
 def _ask() -> None:
-    """Return if the user agrees. Raises CommandError."""
+    """Prompt for confirmation. Raise CommandError unless the user answers yes."""
     if not _has_terminal():
         text = f"there is no terminal to ask on; pass --yes or --dry-run. {UNCHANGED}"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
-    # Standard output may be a file.
+    # Prompt on standard error, because standard output may be redirected.
     sys.stderr.write("Make these changes? [y/N] ")
     sys.stderr.flush()
     if read_line().strip().lower() not in ("y", "yes"):
@@ -152,7 +152,7 @@ def _ask() -> None:
 
 
 def _write(writer: Writer, watch: PlanWatch, report: Report, transactions: int) -> None:
-    """Write the plan and print the result. Raises CommandError, with the command that continues."""
+    """Apply the plan and print the result. Raises CommandError, which usually includes the resume command."""
     failure: CommandError | None = None
     rest = f"The rollback is incomplete. Continue with:\n  {report.command}"
     pending = _count_pending(watch, report)
@@ -185,7 +185,7 @@ def _count_pending(watch: PlanWatch, report: Report) -> int:
 
 @contextmanager
 def _deferred_signals() -> Iterator[list[int]]:
-    """Collect SIGINT and SIGTERM, so that the current transaction ends first. A second one acts at once."""
+    """Defer SIGINT and SIGTERM until the current transaction ends. A repeated signal is not deferred."""
     received: list[int] = []
 
     def defer(number: int, _frame: object) -> None:

@@ -1,7 +1,7 @@
-"""Decides whether a timeline of an archive is the history of the cluster.
+"""Verifies that a timeline in a backup archive belongs to the running cluster.
 
-The cluster id is not enough: a cluster that is restored or founded again with the same flags gets the same
-one, and its revisions then mean other writes. So the raft index and the keys are compared too.
+The cluster id is not enough: a cluster that is restored or bootstrapped again with the same flags gets the
+same id, but its revisions refer to different writes. The Raft index and the keys are therefore compared too.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ if TYPE_CHECKING:
     from etcdpy.ctl.range_pages import Read
     from etcdpy.proto.kv_pb2 import KeyValue
 
-# Besides the selected keys, so many of the cluster's first keys are compared.
+# Limits of the sample from the start of the keyspace that is compared in addition to the selected keys.
 SAMPLE_KEYS: Final = 10_000
 SAMPLE_BYTES: Final = 32 << 20
 ALL_KEYS: Final = Selection(b"", is_prefix=True)
 
 
 class OtherHistory(Exception):
-    """The cluster contradicts the timeline. The text says how."""
+    """The timeline is inconsistent with the cluster. The message gives the reason."""
 
 
 def check_position(history: History, timeline: TimelineCatalog) -> None:
-    """Compare the id and the end of a timeline with the cluster. Raises OtherHistory or EtcdError."""
+    """Check a timeline's cluster id, last revision and Raft index. Raises OtherHistory or EtcdError."""
     end, header = timeline.newest(), history.header()
     if (archived_id := timeline.timeline.cluster_id) != header.cluster_id:
         raise OtherHistory(f"it is of cluster {archived_id:x}, and this is cluster {header.cluster_id:x}")
@@ -40,10 +40,10 @@ def check_position(history: History, timeline: TimelineCatalog) -> None:
         return
     if end.revision > header.revision:
         raise OtherHistory(f"it goes up to revision {end.revision}, and the cluster is at {header.revision}")
-    with suppress(PermissionDenied):  # some releases of etcd show the status only to root
+    with suppress(PermissionDenied):  # some etcd releases restrict Status to root
         status = history.client.try_call(rpcs.STATUS, pb.StatusRequest())
         index, revision = max(status.raftIndex, status.raftAppliedIndex), status.header.revision
-        # Each revision takes an entry. A restore starts the index again, and may raise the revision.
+        # Every revision needs at least one Raft entry. A restore resets the index and may bump the revision.
         if revision >= end.revision and index - end.index < revision - end.revision:
             raise OtherHistory(
                 f"it has revision {end.revision} at raft index {end.index}, "
@@ -52,7 +52,7 @@ def check_position(history: History, timeline: TimelineCatalog) -> None:
 
 
 def check_keys(history: History, read: Read, revision: int) -> bool:
-    """Compare the archive's keys at a revision with the cluster. Return whether anything confirms them.
+    """Compare the archive's keys at `revision` with the cluster. Return whether they confirm a match.
 
     Raises:
         OtherHistory, EtcdError
@@ -67,7 +67,7 @@ def check_keys(history: History, read: Read, revision: int) -> bool:
 
 
 def _compare_all(history: History, read: Read, revision: int, later: int) -> bool:
-    """Compare with the cluster at the revision `later`. Return whether a key has existed at both."""
+    """Compare the archive at `revision` with the cluster at `later`. Return whether any key confirms it."""
     is_confirmed = False
     for key, archived, live in side_by_side(history.selection.read(read), history.pairs(later)):
         is_confirmed |= _compare(key, archived, live, revision, later)
@@ -84,7 +84,11 @@ def _compare_all(history: History, read: Read, revision: int, later: int) -> boo
 
 
 def _compare(key: bytes, archived: KeyValue | None, live: KeyValue | None, revision: int, later: int) -> bool:
-    """Check what a key in the cluster says about the same key at an earlier revision."""
+    """Check that a key's state in the cluster at `later` can follow from its archived state at `revision`.
+
+    Return True if so, and False if the cluster's state is inconclusive. Raise OtherHistory on a
+    contradiction.
+    """
     if later == revision or (live is not None and live.mod_revision <= revision):
         is_possible = archived == live
     elif live is not None and live.create_revision <= revision:

@@ -1,4 +1,4 @@
-"""Reads the selected keys from the cluster, as they were at a revision."""
+"""Reads the selected keys from the cluster at a given revision."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from etcdpy.ctl.range_pages import Read
     from etcdpy.proto.kv_pb2 import KeyValue
 
-# Bounds the page in which large values follow small ones.
+# Keys per page. The limit bounds the response size when large values follow small ones.
 PAGE_KEYS_MAX: Final = 64
 
 
@@ -33,12 +33,12 @@ class Selection:
 
     @property
     def start(self) -> bytes:
-        """The field `key` of a request."""
+        """The `key` field of a request for this selection."""
         return self.key or FIRST_KEY
 
     @property
     def end(self) -> bytes:
-        """The field `range_end` of a request."""
+        """The `range_end` field of a request for this selection."""
         return prefix_end(self.key) if self.is_prefix else b""
 
     def read(self, read: Read) -> Iterator[KeyValue]:
@@ -50,7 +50,7 @@ class Selection:
 
 
 class History:
-    """The cluster's revisions of a selection. All methods raise EtcdError."""
+    """Reads past revisions of the selected keys from the cluster. All methods raise EtcdError."""
 
     def __init__(self, client: CommandClient, selection: Selection) -> None:
         self.client = client
@@ -89,7 +89,7 @@ class History:
 def side_by_side(
     left: Iterable[KeyValue], right: Iterable[KeyValue]
 ) -> Iterator[tuple[bytes, KeyValue | None, KeyValue | None]]:
-    """Yield each key of two ordered sequences once, with its pair in each of them."""
+    """Merge two sequences sorted by key. Yield `(key, left pair, right pair)`; a missing pair is None."""
     lefts, rights = iter(left), iter(right)
     one, other = next(lefts, None), next(rights, None)
     while one is not None or other is not None:

@@ -1,7 +1,7 @@
-"""Finds out how large a transaction may be, and whether the user may write, before anything is written.
+"""Probes the server's transaction limits and the user's write permissions before anything is written.
 
-No call reports the server's `--max-txn-ops` or `--max-request-bytes`. So these functions send transactions
-whose condition is never true. A server checks their size and their permissions all the same.
+No RPC reports the server's `--max-txn-ops` or `--max-request-bytes`, so these functions send transactions
+whose condition is never true. The server still checks their size and permissions.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ if TYPE_CHECKING:
     from etcdpy.ctl.rollback.history import History
     from etcdpy.ctl.rollback.plan import Plan
 
-# The most that is tried in order to need only one transaction.
+# Largest rollback (operations and bytes) that is attempted as a single transaction.
 OPERATIONS_MAX: Final = 4096
 SINGLE_BYTES_MAX: Final = 8 << 20
-# Each of several transactions stays below this, so that the writes of other clients do not wait long.
+# Size limit per transaction when several are needed, so that other clients' writes are not delayed for long.
 BYTES_MAX: Final = 1 << 20
 _TOO_MANY: Final = "too many operations"
 _TOO_LARGE: Final = ("request is too large", "message larger than max")
@@ -33,13 +33,13 @@ _TOO_LARGE: Final = ("request is too large", "message larger than max")
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """The most that one transaction contains. A change that exceeds `size` is sent alone."""
+    """The maximum operations and bytes per transaction. A change larger than `size` is sent alone."""
 
     operations: int
     size: int
 
     def divide(self, sizes: Iterable[int]) -> Iterator[int]:
-        """Yield the number of changes in each transaction, for changes of these sizes."""
+        """Split changes with the given sizes into transactions, and yield the number of changes in each."""
         count = total = 0
         for size in sizes:
             if count and (count == self.operations or total + size > self.size):
@@ -56,7 +56,7 @@ def exceeds_limit(error: EtcdError) -> bool:
 
 
 def find_limits(history: History, plan: Plan) -> Limits:
-    """Return limits that the server accepts, and that allow a single transaction if it does.
+    """Return limits that the server accepts, preferring a single transaction for the whole plan.
 
     The plan must have a pending change. Raises EtcdError.
     """
@@ -69,7 +69,8 @@ def find_limits(history: History, plan: Plan) -> Limits:
         return not _fits(history, pb.TxnRequest(compare=[_never(key)] * operations))
 
     def is_too_large(size: int) -> bool:
-        # Only a request that may write is measured. Unlike a put, a deletion cannot raise the alarm NOSPACE.
+        # The server checks the size only of requests with a write. Use a delete: a put could raise the
+        # NOSPACE alarm.
         padding = pb.Compare(key=key, target=pb.Compare.VALUE, value=bytes(max(size - 3 * len(key), 0)))
         return not _fits(history, pb.TxnRequest(compare=[_never(key), padding], success=[_deletion(key)]))
 
@@ -87,7 +88,7 @@ def find_limits(history: History, plan: Plan) -> Limits:
 
 
 def find_forbidden_key(history: History, plan: Plan, limits: Limits) -> bytes | None:
-    """Return a key with a pending change that the user may not write, if there is one. Raises EtcdError."""
+    """Return a pending key that the user lacks permission to write, or None. Raises EtcdError."""
 
     def may_write(keys: list[bytes], end: bytes = b"") -> bool:
         request = pb.TxnRequest(compare=[_never(keys[0])], success=[_deletion(key, end) for key in keys])
@@ -96,7 +97,7 @@ def find_forbidden_key(history: History, plan: Plan, limits: Limits) -> bytes | 
         except PermissionDenied:
             return False
         except EtcdError as error:
-            if not exceeds_limit(error):  # the writer reports a key that is too large
+            if not exceeds_limit(error):  # `Writer` reports oversized keys later
                 raise
         return True
 
@@ -114,7 +115,7 @@ def find_forbidden_key(history: History, plan: Plan, limits: Limits) -> bytes | 
 def _fits(history: History, request: pb.TxnRequest) -> bool:
     try:
         _send(history, request)
-    except PermissionDenied:  # it is checked after the limits
+    except PermissionDenied:  # the server checks permissions after the limits
         return True
     except EtcdError as error:
         if exceeds_limit(error):
@@ -124,7 +125,7 @@ def _fits(history: History, request: pb.TxnRequest) -> bool:
 
 
 def _send(history: History, request: pb.TxnRequest) -> None:
-    # Repeatable, because the writes of a probe depend on a comparison that is never true.
+    # Safe to retry, because a probe's writes depend on a comparison that is never true.
     run_sync(history.client.caller.call(rpcs.TXN, request, repeatable=True))
 
 

@@ -1,7 +1,7 @@
-"""The changes of one rollback, and how far each has come.
+"""The changes that a rollback has to make, and the state of each change.
 
-They are kept in a temporary SQLite database, so that memory does not grow with them and a later compaction
-cannot take the old values away. Its file is private, and gone when the process ends.
+The changes are stored in a temporary SQLite database, so that memory use stays constant and a later
+compaction cannot remove the old values. The database file is private and is deleted when the process exits.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ if TYPE_CHECKING:
 
     from etcdpy.proto.kv_pb2 import KeyValue
 
-# The encoding of one comparison and one operation, without the key and the value.
+# Encoded size of one comparison and one operation, excluding the key and the value.
 OVERHEAD_BYTES: Final = 48
-# Values have a table of their own, because SQLite rewrites a whole row when its state changes.
+# Values are in a separate table, because SQLite rewrites the whole row when the `state` column changes.
 _SCHEMA: Final = """
     PRAGMA journal_mode = OFF;
     CREATE TABLE changes (id INTEGER PRIMARY KEY, action, state, mod_revision, size, key UNIQUE);
@@ -28,7 +28,7 @@ _SCHEMA: Final = """
 
 
 class Action(IntEnum):
-    """The write that puts a key back."""
+    """The kind of write that restores a key."""
 
     CREATE = 0
     CHANGE = 1
@@ -37,19 +37,19 @@ class Action(IntEnum):
 
 
 class State(IntEnum):
-    """What has become of a key."""
+    """The status of a key in the rollback."""
 
     PENDING = 0
     RESTORED = 1
-    """Its last write after the baseline has put it back."""
+    """The key's last write after the baseline restored its target state."""
     MODIFIED = 2
-    """Its last write after the baseline was any other."""
+    """The key's last write after the baseline did not restore its target state."""
     LEASED = 3
     TOO_LARGE = 4
 
 
 class Change(NamedTuple):
-    """A write. `mod_revision` is that of the key at the baseline, 0 if it did not exist."""
+    """A planned write. `mod_revision` comes from the baseline, and is 0 if the key did not exist then."""
 
     id: int
     key: bytes
@@ -60,7 +60,7 @@ class Change(NamedTuple):
 
 
 class Plan:
-    """The keys that differ, in order. One thread at a time may use it. Methods raise sqlite3.Error."""
+    """The sorted keys that differ between target and baseline. Not thread-safe. Raises sqlite3.Error."""
 
     def __init__(self) -> None:
         self._database = sqlite3.connect("", check_same_thread=False)
@@ -71,7 +71,7 @@ class Plan:
         self._database.close()
 
     def add(self, key: bytes, then: KeyValue | None, now: KeyValue | None) -> None:
-        """Compare a key at the target with the same key at the baseline. Keys must be added in order."""
+        """Add a key if its target state (`then`) and baseline state (`now`) differ. Add keys in order."""
         state = State.PENDING
         if (then is not None and then.lease) or (now is not None and now.lease):
             action, state, then = Action.NONE, State.LEASED, None
@@ -90,7 +90,7 @@ class Plan:
         self._database.execute("INSERT INTO old_values VALUES (?, ?)", (added.lastrowid, value))
 
     def record(self, event: Event) -> bool:
-        """Record a write after the baseline. Return whether it has put a key of the plan back."""
+        """Record a write made after the baseline. Return whether it restored one of the plan's keys."""
         query = "SELECT id, action, value FROM changes JOIN old_values USING (id) WHERE key = ?"
         row = self._database.execute(query, (event.kv.key,)).fetchone()
         if row is None or row[1] == Action.NONE:
@@ -108,29 +108,29 @@ class Plan:
         self._database.execute("UPDATE changes SET state = ? WHERE id = ?", (int(state), number))
 
     def pending(self, first_id: int = 0) -> Iterator[Change]:
-        """Yield the changes that are still to be written, from an id on."""
+        """Yield the pending changes, starting at `first_id`."""
         query = """SELECT id, key, action, mod_revision, size, value FROM changes JOIN old_values USING (id)
             WHERE id >= ? AND state = ? ORDER BY id"""
         for number, key, action, *rest in self._database.execute(query, (first_id, int(State.PENDING))):
             yield Change(number, key, Action(action), *rest)
 
     def pending_sizes(self) -> Iterator[int]:
-        """Yield the size in a request of each change that is still to be written."""
+        """Yield the encoded size of each pending change."""
         query = "SELECT size FROM changes WHERE state = ? ORDER BY id"
         return (size for (size,) in self._database.execute(query, (int(State.PENDING),)))
 
     def pending_bounds(self) -> tuple[bytes, bytes]:
-        """Return the first and the last key that are still to be written. There must be one."""
+        """Return the first and the last pending key. At least one change must be pending."""
         query = "SELECT min(key), max(key) FROM changes WHERE state = ?"
         first, last = self._database.execute(query, (int(State.PENDING),)).fetchone()
         return first, last
 
     def keys(self, state: State, action: Action | None = None) -> Iterator[bytes]:
-        """Yield the keys in a state, in order. `action` selects among them."""
+        """Yield the keys in the given state, in order, optionally filtered by `action`."""
         query = "SELECT key FROM changes WHERE state = ? AND action = coalesce(?, action) ORDER BY id"
         return (key for (key,) in self._database.execute(query, (state, action)))
 
     def count(self, state: State, action: Action | None = None) -> int:
-        """Return the number of keys that `keys` yields."""
+        """Return the number of keys in the given state, optionally filtered by `action`."""
         query = "SELECT count(*) FROM changes WHERE state = ? AND action = coalesce(?, action)"
         return int(self._database.execute(query, (state, action)).fetchone()[0])

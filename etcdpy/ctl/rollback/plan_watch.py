@@ -1,8 +1,8 @@
-"""Follows all writes after the baseline, and records them in the plan.
+"""Watches all writes after the baseline and records them in the rollback plan.
 
-A comparison in a transaction notices every change of a key but one: a key that was created and deleted again
-looks as if it had never existed. Only a watch shows that. It also shows what an interrupted run has written,
-and the outcome of a transaction whose response was lost.
+A transaction's comparison detects every change to a key, with one exception: a key that was created and then
+deleted looks as if it never existed. Only a watch detects that case. The watch also reveals what an
+interrupted run wrote, and the outcome of a transaction whose response was lost.
 """
 
 from __future__ import annotations
@@ -27,19 +27,20 @@ if TYPE_CHECKING:
     from etcdpy.ctl.rollback.plan import Change, Plan
     from etcdpy.proto.kv_pb2 import Event
 
-# A server ignores a request for progress while the watch is behind.
+# Interval between progress requests. They are repeated because a server ignores them while the watch lags.
 PROGRESS_INTERVAL_S: Final = 0.1
-# Before etcd 3.5.13, progress can overtake events. etcd sends those of a watch that is behind every 100 ms.
+# How long to wait for events after a progress notification, which can overtake them before etcd 3.5.13. etcd
+# sends a lagging watch its events every 100 ms.
 OVERTAKEN_S: Final = 0.3
-# Long enough for the keepalive to replace the connection to a frozen member.
+# Minimum timeout for a stalled watch: long enough for keepalive to replace a connection to a frozen member.
 SILENCE_S_MIN: Final = 30.0
 
 
 class Attempt:
-    """A transaction of the rollback without a response yet, and the watched writes to its keys.
+    """An unanswered rollback transaction, and the writes to its keys that the watch has reported.
 
     Attributes:
-        first_writes: by key, the revision of the first of these writes.
+        first_writes: the revision of the first reported write to each key.
     """
 
     def __init__(self, changes: Sequence[Change]) -> None:
@@ -48,11 +49,12 @@ class Attempt:
         self._matches: Counter[int] = Counter()
 
     def record(self, event: Event, *, is_restored: bool) -> None:
-        """Record a write to any key."""
+        """Record a watch event, ignoring keys that are not in this transaction."""
         pair = event.kv
         if (mod_revision := self._mod_revisions.get(pair.key)) is not None:
             is_first = self.first_writes.setdefault(pair.key, pair.mod_revision) == pair.mod_revision
-            # After another write, the comparison holds only for a key that has been deleted again.
+            # After an earlier write, our comparison can succeed only if the key was absent at the baseline
+            # and has been deleted again.
             if is_restored and (is_first if mod_revision else pair.version == 1):
                 self._matches[pair.mod_revision] += 1
 
@@ -62,14 +64,14 @@ class Attempt:
 
 
 class PlanWatch:
-    """Watches in a thread during a `with` block, so that it keeps up while the user reads the preview.
+    """Runs the watch in a thread during a `with` block, so that it keeps up while the user reads the preview.
 
-    The thread has ended after the block, so the client and the plan may then be closed.
+    Leaving the block joins the thread, so the client and the plan can be closed afterwards.
 
     Attributes:
         lock: must be held to use the plan, `attempts` or `revision`.
-        attempts: these receive each event too.
-        revision: all writes up to this one are recorded.
+        attempts: the unanswered transactions, which also receive each event.
+        revision: all writes up to this revision are recorded.
     """
 
     def __init__(self, history: History, plan: Plan, baseline: int) -> None:
@@ -109,9 +111,10 @@ class PlanWatch:
                 self.lock.wait(left_s)
 
     def catch_up(self) -> None:
-        """Wait until the writes up to now are recorded, as far as the server shows it. Raises EtcdError.
+        """Wait until all writes up to the current revision are recorded (best effort). Raises EtcdError.
 
-        etcd's gRPC proxy reports no progress. The writer repairs what is missed for that reason.
+        etcd's gRPC proxy sends no progress notifications, so writes can be missed. `Writer` corrects for
+        them.
         """
         current, started = self._history.header().revision, time.monotonic()
         with self.lock:
@@ -184,7 +187,7 @@ class PlanWatch:
             for attempt in self.attempts:
                 attempt.record(event, is_restored=is_restored)
         if response.events:
-            # The next fragment may continue the last revision.
+            # If this response is a fragment, its last revision may be incomplete.
             self.revision = response.events[-1].kv.mod_revision - response.fragment
             self._last_event_at = time.monotonic()
         elif not response.created:

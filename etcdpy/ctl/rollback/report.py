@@ -20,11 +20,11 @@ if TYPE_CHECKING:
     from etcdpy.ctl.rollback.plan import Plan
     from etcdpy.ctl.rollback.request import Target
 
-# Keys of each kind that are listed above the question.
+# Maximum number of keys listed per category before the confirmation prompt.
 ASKED_KEYS_MAX: Final = 20
 _TEXTS_PER_WRITE: Final = 256
 _WRITES: Final = {Action.CREATE: "create", Action.CHANGE: "change", Action.DELETE: "delete"}
-# By state: the name in JSON, the mark in lists, and what is said about such keys.
+# For each state of a skipped key: its JSON field name, its label in key lists, and its summary text.
 _SKIPS: Final = {
     State.LEASED: ("leased", "lease", "Skipped, because of a lease then or now"),
     State.MODIFIED: ("modified", "modified", "Left alone, because of a change after revision {baseline}"),
@@ -34,10 +34,10 @@ _SKIPS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The output of one run. The caller makes sure that the plan does not change during a call.
+    """Prints the output of one rollback. The caller must not let the plan change while a method runs.
 
     Attributes:
-        command: continues this run.
+        command: the command line that resumes this rollback.
     """
 
     printer: Printer
@@ -52,7 +52,7 @@ class Report:
         return self.printer.format == "json"
 
     def say(self, text: str) -> None:
-        """Write text for people."""
+        """Write human-readable text, to standard error if standard output is reserved for JSON."""
         if self.is_json:
             sys.stderr.write(text)
             sys.stderr.flush()
@@ -60,7 +60,7 @@ class Report:
             write(text)
 
     def show_preview(self, transactions: int, *, is_asking: bool) -> None:
-        """List what would be written and what would not."""
+        """List the keys that would be written and the keys that would be skipped."""
         if self.is_json and not is_asking:
             return
         keys_max = ASKED_KEYS_MAX if is_asking else None
@@ -84,7 +84,7 @@ class Report:
             yield "This is one transaction."
 
     def show_result(self, status: str, transactions: int, revisions: Collection[int]) -> None:
-        """Say what was written. JSON has the preview too: `transactions` is its planned number."""
+        """Print the result. The JSON also includes the preview; `transactions` is the planned count."""
         if self.is_json:
             self._write_all(self._json(status, transactions, revisions))
         elif status in ("done", "incomplete") and transactions:

@@ -1,4 +1,4 @@
-"""The command line of `rollback`: checks it, and writes the one that continues an interrupted run."""
+"""Validates the `rollback` command line, and builds the command that resumes an interrupted run."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ _NEED_ARCHIVE: Final = ("to-time", "identity", "timeline")
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The state that is put back.
+    """The state that the rollback restores.
 
     Attributes:
-        timeline: that of the archive; empty for the cluster's history.
-        notes: what the user should know about it.
+        timeline: the id of the archive's timeline; empty if the state comes from the cluster's history.
+        notes: remarks about the target to show to the user.
     """
 
     revision: int
@@ -66,7 +66,7 @@ def _find_problem(arguments: Sequence[str], options: Options) -> str:
 
 
 def continuing_command(options: Options, selection: Selection, target: Target, baseline: int) -> str:
-    """Return the command that makes the same changes, for a POSIX shell. It has no password or token."""
+    """Return a POSIX shell command that resumes this rollback. Passwords and tokens are omitted."""
     words = [NAME, *connection_flags(options)]
     if "command-timeout" in options.given:
         words.append(f"--command-timeout={duration_text(options.seconds('command-timeout'))}")

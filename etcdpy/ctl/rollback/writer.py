@@ -1,8 +1,9 @@
 """Writes the pending changes of a plan, in transactions that fail if one of their keys has changed.
 
-Changes with an unknown outcome are sent again. The comparisons then fail for whichever copy comes second,
-with one exception: etcd cannot tell a deleted key from one that never existed. So a delayed transaction that
-only creates keys succeeds again if other clients have deleted all of them in the meantime.
+A transaction with an unknown outcome is retried. If both copies arrive, the comparisons of the second one
+fail, with one exception: etcd cannot distinguish a deleted key from one that never existed. A delayed
+transaction that only creates keys therefore succeeds again if other clients have deleted all of those keys in
+the meantime.
 """
 
 from __future__ import annotations
@@ -26,15 +27,15 @@ if TYPE_CHECKING:
     from etcdpy.ctl.rollback.plan import Plan
     from etcdpy.ctl.rollback.plan_watch import PlanWatch
 
-# Failures in a row. Their pauses outlast an election.
+# Maximum number of consecutive failures. The total backoff is longer than a leader election.
 FAILURES_MAX: Final = 8
 
 
 class Writer:
-    """Sends one transaction at a time, and learns from the watch what has become of its keys.
+    """Sends one transaction at a time and uses the watch to determine the outcome for each key.
 
     Attributes:
-        revisions: those of the transactions that have been applied.
+        revisions: the revisions of the applied transactions.
     """
 
     def __init__(self, client: CommandClient, plan: Plan, watch: PlanWatch, limits: Limits) -> None:
@@ -82,14 +83,14 @@ class Writer:
         if not exceeds_limit(error):
             self._pause_or_raise(error)
             self._retry(self._watch.catch_up)
-        elif len(changes) > 1:  # members can have different limits
+        elif len(changes) > 1:  # another member may have lower limits
             self._limits = Limits(len(changes) // 2, self._limits.size)
         else:
             with self._watch.lock:
                 self._plan.set_state(changes[0].id, State.TOO_LARGE)
 
     def settle_lost_responses(self) -> None:
-        """Settle the transactions without a response that the watch has shown. Others may still arrive."""
+        """Settle each unanswered transaction whose writes the watch has reported. Keep tracking the rest."""
         with self._watch.lock:
             found = [(attempt, attempt.find_revision()) for attempt in self._watch.attempts]
         for attempt, revision in found:
@@ -98,9 +99,9 @@ class Writer:
                 self._settle(attempt, revision)
 
     def _settle(self, attempt: Attempt, revision: int) -> None:
-        """Count an applied transaction, and delete the keys that it should not have created.
+        """Record an applied transaction, and delete any keys that it should not have created.
 
-        Those were created and deleted again so shortly before it that the watch had not shown it yet.
+        Such a key was created and deleted just before the transaction, too late for the watch to report it.
         """
         self.revisions.add(revision)
         self._watch.wait_for(lambda: self._watch.revision >= revision)
