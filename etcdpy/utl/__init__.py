@@ -1,4 +1,4 @@
-"""The `etcdpyutl` command, a work-alike of `etcdutl`: maintains the data files of stopped members."""
+"""The `etcdpyutl` command, which is compatible with `etcdutl` and works on the files of stopped members."""
 
 from etcdpy.systems import NEEDS_UNIX, is_unix
 

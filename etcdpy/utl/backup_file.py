@@ -1,6 +1,7 @@
-"""Opens what people keep as a backup: a snapshot, or a copy of `member/snap/db` of etcd or etcdpy.
+"""Opens a backup file: a snapshot, or a copy of `member/snap/db` from etcd or etcdpy.
 
-It may be compressed, in an archive, or a pipe. The file is only read, and nothing is written beside it.
+The file may be compressed, inside an archive, or a pipe. It is opened read-only, and nothing is written next
+to it.
 """
 
 from __future__ import annotations
@@ -36,11 +37,11 @@ def open_backup(
     """Check the pages of a backup and yield its contents. Records are checked when they are read.
 
     Args:
-        needs_digest: whether the file has to end with the correct SHA-256, which only snapshots have.
-        directory: the place of temporary files; by default that of the system.
+        needs_digest: whether the file must end with a valid SHA-256 checksum, which only snapshots have.
+        directory: where to create temporary files; defaults to the system's temporary directory.
 
     Raises:
-        CommandError: the file is empty, truncated, foreign or damaged. The text says which.
+        CommandError: the file is empty, truncated, damaged or of another format. The message says which.
         bolt.CorruptFile: a page of a bbolt file is damaged.
     """
     if path.is_dir():
@@ -64,7 +65,7 @@ def _open_bbolt(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Cont
         if NAMES[Bucket.KEY] not in reader.buckets():
             raise foreign(name, "it is a bbolt database of another program")
         if needs_digest and not bolt.has_digest(size):
-            # A copy of a database has whole pages.
+            # A plain copy of a database is a whole number of pages, so report any trailing bytes.
             rest = (
                 f": {name} ends with bytes that are neither a page nor a hash"
                 if size % reader.meta.page_bytes
@@ -112,6 +113,6 @@ def _open_lmdb(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Conte
 
 
 def _path_of(file: IO[bytes]) -> Path:
-    """Return a path by which a file can be opened again, also if it has no name."""
+    """Return a path that reopens a file, even an anonymous one."""
     name: object = file.name
     return Path(name if isinstance(name, str) else f"/dev/fd/{file.fileno()}")

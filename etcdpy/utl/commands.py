@@ -136,7 +136,7 @@ def _backup_command(
     name: str, short: str, arguments: str, flags: tuple[Flag, ...], retry_s: float = 120.0
 ) -> Command:
     def run(words: Sequence[str], options: Options) -> None:
-        # Imported here, so that the other commands do not load the package `backup`.
+        # Imported lazily, so that the other commands do not load the `backup` package.
         from etcdpy.utl.backup import run_command
 
         run_command(name, words, options)

@@ -1,13 +1,13 @@
-"""Creates data directories atomically: a new directory is complete, or no server accepts it.
+"""Creates data directories atomically: either the directory is complete, or no server will start on it.
 
-All files are written and fsynced in the subdirectory `etcdpyutl.tmp` of the new data directory. The data
-directory itself may be a mount point, which cannot be renamed. Renaming the subdirectory `member` to its
-final place completes the operation. An error or a signal removes the new directories. After `kill -9`
-or a power loss the next run does that, and until then no member starts there.
+All files are written and fsynced in the staging subdirectory `etcdpyutl.tmp`, because the data directory
+itself may be a mount point, which cannot be renamed. Renaming the staged `member` directory into place
+completes the operation. After an error or a signal, the new directories are removed. After `kill -9` or a
+power loss, the next run removes the staged files, and until then a member refuses to start in the directory.
 
-If the log has a directory of its own, its segments are moved there just before that rename. A crash between
-the two steps leaves a log without a database. The next run detects this and reports an error instead of
-writing there.
+If the WAL has a separate directory, its segments are moved there just before that rename. A crash between the
+two steps leaves a WAL without a database. The next run detects this and reports an error instead of writing
+there.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ def finish_log(
     entries: Sequence[tuple[int, bytes]],
     hard_state: HardState,
 ) -> None:
-    """Write the raft snapshot, its record in the log and the entries after it. Close the log."""
+    """Write the Raft snapshot file, its WAL record and the entries that follow it, then close the WAL."""
     if snapshot.index:
         wire = WireSnapshot.FromString(raft_codec.encode_snapshot(snapshot))
         wal.SnapshotFiles(layout.snap_dir).save(wire)
@@ -104,12 +104,12 @@ def finish_log(
 
 
 def _require_absent(layout: Layout) -> None:
-    """Remove the files of an unfinished run. Raise CommandError if the directories have any others."""
+    """Remove the leftovers of an unfinished run. Raise CommandError if the directories hold other files."""
     if _is_occupied(layout.data_dir):
         raise CommandError(f'data-dir "{layout.data_dir}" not empty or could not be read')
     if _is_occupied(layout.wal_dir):
         raise CommandError(f'wal-dir "{layout.wal_dir}" exists')
-    # The directory itself stays until a run succeeds: without it, a member would start without data.
+    # Keep the staging directory until a run succeeds: it stops a member from starting with no data.
     _empty(layout.data_dir / STAGING_NAME)
     if layout.wal_dir != layout.data_dir:
         shutil.rmtree(layout.wal_dir / STAGING_NAME, ignore_errors=True)
@@ -120,7 +120,7 @@ def _is_occupied(path: Path) -> bool:
 
 
 def _empty(staging_dir: Path) -> None:
-    """Remove what is in a temporary directory, if that exists."""
+    """Remove the contents of the staging directory, if it exists."""
     if staging_dir.is_symlink():
         staging_dir.unlink()
     for path in staging_dir.glob("*"):
@@ -132,10 +132,7 @@ def _empty(staging_dir: Path) -> None:
 
 
 def _remove_directories(created: list[Path]) -> None:
-    """Remove the directories that this run has created, innermost first.
-
-    Keep those that contain other files.
-    """
+    """Remove the directories that this run created, innermost first, unless they contain other files."""
     for path in sorted(created, key=lambda path: len(path.absolute().parts), reverse=True):
         if path.name == STAGING_NAME:
             shutil.rmtree(path, ignore_errors=True)
@@ -145,9 +142,10 @@ def _remove_directories(created: list[Path]) -> None:
 
 
 def _move_segments(staged: Path, target: Path) -> None:
-    """Move the segments of the log to their final directory.
+    """Move the WAL segments to their final directory.
 
-    The newest segment is first, because readers detect a missing beginning of a log but not a missing end.
+    The newest segment is moved first, because readers can detect that the start of a log is missing, but not
+    that its end is missing.
     """
     for segment in sorted(staged.glob("*.wal"), reverse=True):
         segment.rename(target / segment.name)

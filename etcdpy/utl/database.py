@@ -1,8 +1,8 @@
 """Reads and rewrites bbolt databases, and converts them to etcdpy's LMDB databases.
 
 The conversion copies keys, leases, alarms, users and roles unchanged. The caller provides the applied index
-and the membership, because a restored member forms a new cluster, and etcd 3.5 stores a part of the
-membership outside its database.
+and the membership, because a restored member forms a new cluster, and etcd 3.5 stores part of the membership
+outside its database.
 """
 
 from __future__ import annotations
@@ -61,14 +61,14 @@ class Position:
 
 @dataclass(frozen=True, slots=True)
 class Contents:
-    """An open database: its buckets by name, the number of records in `key`, and its size."""
+    """An open database: its buckets by name, the number of records in the `key` bucket, and its size."""
 
     buckets: bolt.Buckets
     records: int
     size_bytes: int
 
     def items(self, bucket: Bucket) -> Iterable[tuple[bytes, bytes]]:
-        """Return the rows of a bucket. Old versions lack some buckets, which then have none."""
+        """Return the rows of a bucket. A missing bucket, as in files of old etcd versions, has no rows."""
         source = self.buckets.get(NAMES[bucket])
         return () if source is None else source()
 
@@ -85,7 +85,7 @@ def open_bbolt(path: Path) -> bolt.BoltFile:
     """Open a bbolt file.
 
     Raises:
-        CommandError: it is not a bbolt file. The message begins like etcdutl's, and says why.
+        CommandError: the file is not a bbolt file. The message is etcdutl's, followed by the reason.
     """
     if is_lmdb(path):
         raise CommandError(f"invalid database: {path} is a database of etcdpy")
@@ -96,7 +96,7 @@ def open_bbolt(path: Path) -> bolt.BoltFile:
 
 
 def map_bbolt(file: IO[bytes], name: str) -> bolt.BoltFile:
-    """As `open_bbolt`, for an open file that is called `name` in messages."""
+    """Like `open_bbolt`, but for an already open file. `name` is used in error messages."""
     try:
         return bolt.BoltFile.map(file.fileno(), name)
     except bolt.CorruptFile as error:
@@ -120,10 +120,10 @@ def is_lmdb(path: Path) -> bool:
 
 
 def rewrite_bbolt(path: Path, meta: Mapping[bytes, bytes] | None = None) -> None:
-    """Replace a bbolt file by a copy without free pages.
+    """Replace a bbolt file with a copy that has no free pages.
 
     Args:
-        meta: new content of the bucket `meta`; by default its rows are copied, too.
+        meta: new contents for the `meta` bucket; by default the existing rows are copied.
     """
     # Servers remove leftover files with this prefix when they start.
     staging = path.with_name(f"tmp.{path.name}")
@@ -144,7 +144,7 @@ def rewrite_bbolt(path: Path, meta: Mapping[bytes, bytes] | None = None) -> None
 
 
 def read_bucket(reader: bolt.BoltFile, bucket: Bucket) -> Iterator[tuple[bytes, bytes]]:
-    """Return the rows of a bucket, or none if the file does not have it. Old versions lack some buckets."""
+    """Return the rows of a bucket. A missing bucket, as in files of old etcd versions, has no rows."""
     with suppress(bolt.NoSuchBucket):
         return reader.items(NAMES[bucket])
     return iter(())
@@ -163,9 +163,9 @@ def write_database(
     """Write the contents to a new LMDB database at `target`, with the given position and membership.
 
     Args:
-        bump: number by which the latest revision is increased; older revisions are then compacted.
+        bump: amount to add to the latest revision; older revisions are then compacted.
         v2_rows: rows of the v2 store, which bbolt files do not contain.
-        identity_rows: notes for the new member alone.
+        identity_rows: rows for the `IDENTITY` bucket, which is local to the new member.
 
     Raises:
         CommandError: the database cannot be written.
@@ -190,7 +190,7 @@ def write_database(
         backend.flush_sync()
         backend.sync()
     except BackendError as error:
-        # LMDB reports an I/O error if the disk is full and a write is incomplete.
+        # LMDB reports a short write on a full disk as a generic I/O error.
         raise CommandError(f"cannot write {target} ({error}): is the disk full?") from error
     finally:
         backend.abandon()
@@ -199,7 +199,7 @@ def write_database(
 
 @contextmanager
 def open_lmdb(path: Path) -> Iterator[Backend]:
-    """Open a database of etcdpy. At the end, close it without flushing and remove its lock file."""
+    """Open an etcdpy database. On exit, close it without flushing and remove its lock file."""
     backend = Backend.open(path)
     try:
         yield backend
@@ -209,9 +209,10 @@ def open_lmdb(path: Path) -> Iterator[Backend]:
 
 
 def _remove_lmdb_lock(path: Path) -> None:
-    """Remove the lock file that LMDB has created next to a database.
+    """Remove the lock file that LMDB created next to a database.
 
-    It is useless once the database is closed. If it belonged to another user, the server could not start.
+    The file is not needed after the database is closed. If it were owned by another user, it would prevent
+    the server from starting.
     """
     path.with_name(path.name + LOCK_SUFFIX).unlink(missing_ok=True)
 
@@ -230,7 +231,7 @@ def _copy_buckets(backend: Backend, contents: Contents) -> set[int]:
 
 
 def _bump_revision(backend: Backend, bump: int) -> None:
-    """Increase the latest revision with an empty record, and schedule a compaction there."""
+    """Bump the latest revision by writing an empty record, and schedule a compaction at that revision."""
     last = backend.last(Bucket.KEY)
     before = 0 if last is None else main_of(last[0])
     latest = before + bump

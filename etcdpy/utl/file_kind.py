@@ -1,4 +1,4 @@
-"""Tells from its first bytes what a file is, and words the errors for files that are no usable database."""
+"""Identifies a file's type from its first bytes, and builds the errors for unusable database files."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ __all__ = ["HEAD_BYTES", "damaged", "explain_unreadable", "foreign", "has_lmdb_m
 HEAD_BYTES: Final = 512
 MAGIC_OFFSET: Final = 16
 LMDB_MAGIC: Final = (0xBEEFC0DE).to_bytes(4, "little")
-# The header of the first page, and the magic number.
+# The first bytes of a bbolt file: the page header, followed by the magic number.
 BBOLT_START: Final = bytes(8) + b"\x04" + bytes(7) + (0xED0CDAED).to_bytes(4, "little")
 LMDB_START: Final = bytes(10) + b"\x08" + bytes(5) + LMDB_MAGIC
 

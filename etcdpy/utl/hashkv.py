@@ -1,8 +1,8 @@
 """The command `hashkv`: computes the HashKV that a running member with this database would return.
 
-HashKV excludes records that another member may already have deleted by compaction: up to the compacted
-revision, it includes only records that are needed to read at the hashed revision. These are the newest
-records of each key, so a backup with compacted history is read twice, with all its keys in memory.
+HashKV excludes records that compaction may already have deleted on another member. Up to the compacted
+revision, it includes only the newest record of each key as of the hashed revision. Finding those records
+takes an extra pass over a compacted backup, with all of its keys in memory.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def hashkv(arguments: Sequence[str], options: Options) -> None:
 
 
 def _has_usable_index(path: Path) -> bool:
-    """Return whether a file can be opened as its member would, whose index saves the keys' memory."""
+    """Return whether the file can be opened as a member's database, whose on-disk index saves memory."""
     is_in_data_directory = (path.parent.parent / LOCK_FILE_NAME).is_file()
     return (
         is_in_data_directory and is_lmdb(path) and all(os.access(one, os.W_OK) for one in (path, path.parent))
@@ -99,7 +99,7 @@ def hash_contents(contents: Contents, revision: int = 0) -> HashKV:
 def _scan_records(
     contents: Contents, revision: int, *, collect_newest: bool
 ) -> tuple[int, dict[bytes, bytes]]:
-    """Return the latest revision and, with `collect_newest`, the newest record of each key at `revision`."""
+    """Return the latest revision and, if `collect_newest`, each key's newest record as of `revision`."""
     newest: dict[bytes, bytes] = {}
     record = b""
     for record, data in contents.items(Bucket.KEY):

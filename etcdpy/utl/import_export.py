@@ -1,9 +1,9 @@
-"""The commands `import` and `export`: convert a stopped member from etcd to etcdpy and back.
+"""The commands `import` and `export`, which convert a stopped member from etcd to etcdpy and back.
 
-The conversion keeps the ids of the member, its term and vote, and all log entries that it may have
-acknowledged, so the member rejoins its cluster as after a restart. The new log starts at the applied index of
-the database, with a raft snapshot at that index. A follower that lacks earlier entries receives a snapshot,
-as after any log compaction.
+The conversion keeps the member and cluster ids, the term and vote, and all log entries that the member may
+have acknowledged, so it rejoins its cluster as if it had been restarted. The new log starts at the database's
+applied index, with a Raft snapshot at that index. A follower that lacks earlier entries receives a snapshot,
+as it would after any log compaction.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ __all__ = ["export_member", "import_member"]
 
 
 def import_member(arguments: Sequence[str], options: Options) -> None:
-    """Create an etcdpy data directory from that of a stopped etcd member."""
+    """Convert the data directory of a stopped etcd member into a new etcdpy data directory."""
     source, target = _read_options("import", arguments, options)
     path = _database_of(source)
     if is_lmdb(path):
@@ -77,7 +77,7 @@ def import_member(arguments: Sequence[str], options: Options) -> None:
 
 
 def export_member(arguments: Sequence[str], options: Options) -> None:
-    """Create an etcd data directory from that of a stopped etcdpy member."""
+    """Convert the data directory of a stopped etcdpy member into a new etcd data directory."""
     source, target = _read_options("export", arguments, options)
     try:
         target_version = Version.parse(options.text("target-version") + ".0")
@@ -135,7 +135,7 @@ def _database_of(layout: Layout) -> Path:
 
 
 def _applied_position(member: StoppedMember, index: int, term: int) -> Position:
-    """Return the position of a database, with the term from the log. Raises CommandError."""
+    """Return the database's applied index and term, taking the term from the log. Raises CommandError."""
     if index < member.snapshot_index:
         raise CommandError(
             f"the database is at index {index}, before the raft snapshot at {member.snapshot_index}, and the "
@@ -161,14 +161,11 @@ def _conf_state(members: ClusterState) -> ConfState:
     )
 
 
-# Functions of `import`.
+# Helpers for `import`.
 
 
 def _open_bbolt_database(source: Layout, path: Path, member: StoppedMember) -> bolt.BoltFile:
-    """Open the member's database.
-
-    If it has received a newer snapshot that it has not yet installed, open that one.
-    """
+    """Open the member's bbolt database, or a newer snapshot that it received but has not installed yet."""
     reader = open_bbolt(path)
     received = ReceivedDatabases(source.snap_dir).path(member.snapshot_index)
     if _stored_position(reader)[0] < member.snapshot_index and received.is_file():
@@ -188,8 +185,8 @@ def _membership(
 ) -> tuple[ClusterState, Iterable[tuple[bytes, bytes]]]:
     """Return the membership and the rows of the v2 store at an index.
 
-    Members of 3.6 and later have no v2 store and use the membership in their database. Older ones use the
-    raft snapshot and the log; the membership in the database of 3.5.1 lacks the member's own client URLs.
+    etcd 3.6 and later have no v2 store and read the membership from the database. Older versions rebuild it
+    from the Raft snapshot and the log; in a 3.5.1 database, the member's own client URLs are missing.
     """
     stored = dict(read_bucket(reader, Bucket.CLUSTER)).get(CLUSTER_VERSION_KEY)
     if stored is not None and Version.parse(stored.decode()) >= FIRST_WITH_STORAGE_VERSION:
@@ -198,7 +195,7 @@ def _membership(
 
 
 class _ReadOnlyBuckets:
-    """The buckets of a bbolt file, with the part of the backend's interface that `Membership` uses."""
+    """Adapts a bbolt file to the subset of the backend interface that `Membership` uses."""
 
     def __init__(self, reader: bolt.BoltFile) -> None:
         self._reader = reader
@@ -216,12 +213,12 @@ class _ReadOnlyBuckets:
         raise AssertionError("the source database is read-only")
 
 
-# Functions of `export`.
+# Helpers for `export`.
 
 
 @contextmanager
 def _open_lmdb_database(source: Layout, path: Path, member: StoppedMember) -> Iterator[Backend]:
-    """Open the member's database, or a received one as in `_open_bbolt_database`."""
+    """Open the member's LMDB database, or a newer snapshot that it received but has not installed yet."""
     received = ReceivedDatabases(source.snap_dir).path(member.snapshot_index)
     with open_lmdb(path) as backend:
         if backend.consistent_index >= member.snapshot_index or not received.is_file():
@@ -234,7 +231,7 @@ def _open_lmdb_database(source: Layout, path: Path, member: StoppedMember) -> It
 def _v2_dump(backend: Backend, members: ClusterState, target_version: Version) -> bytes:
     """Return a dump of the v2 store.
 
-    Raises CommandError if it has keys and the target version does not support it.
+    Raises CommandError if the store has keys and the target version has no v2 store.
     """
     store = V2Extension(backend, Membership(backend)).store
     if target_version >= FIRST_WITH_STORAGE_VERSION and any(
@@ -247,7 +244,7 @@ def _v2_dump(backend: Backend, members: ClusterState, target_version: Version) -
 
 
 def _limit_cluster_version(members: ClusterState, target_version: Version) -> ClusterState:
-    """Lower the cluster version to the target version, because a server does not start with a higher one."""
+    """Cap the cluster version at the target version, because a server refuses to start with a newer one."""
     version = members.version
     return (
         members if version is None or version <= target_version else replace(members, version=target_version)

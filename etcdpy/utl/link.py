@@ -1,4 +1,4 @@
-"""The command `link`: makes the programs of etcdpy available under the names of etcd's programs."""
+"""The command `link`, which creates `etcd`, `etcdctl` and `etcdutl` symlinks to etcdpy's programs."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PROGRAMS: Final = {"etcd": "etcdpy", "etcdctl": "etcdpyctl", "etcdutl": "etcdpyu
 
 
 def link(arguments: Sequence[str], options: Options) -> None:
-    """Create the three links in a directory. Other files there are not replaced."""
+    """Create the three symlinks in a directory. Existing files are never replaced."""
     if len(arguments) != 1:
         raise CommandError("link needs one directory")
     directory = Path(arguments[0])

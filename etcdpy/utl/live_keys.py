@@ -13,18 +13,18 @@ from etcdpy.commandline.errors import CommandError
 
 __all__ = ["LiveKeys"]
 
-# So many keys take about 25 MB. A store with fewer needs no temporary file.
+# Maximum number of keys held in memory (about 25 MB). Beyond this, keys spill to a temporary file.
 KEYS_MAX: Final = 250_000
-# A digest stands for each key, whatever its length. Two of a billion keys collide with a chance of 1e-11.
+# Keys are stored as fixed-size digests. With a billion keys, the probability of a collision is 1e-11.
 DIGEST_BYTES: Final = 12
 PART_NUMBER_BYTES: Final = 4
 
 
 class LiveKeys:
-    """A `bolt.KeySet` that moves its keys to a temporary file in parts. Take its length once, at the end."""
+    """A `bolt.KeySet` that spills its keys to a temporary file in batches. Call `len` once, at the end."""
 
     def __init__(self) -> None:
-        self._is_live: dict[bytes, bool] = {}  # by digest
+        self._is_live: dict[bytes, bool] = {}  # keyed by digest
         self._parts = 0
         self._sorter: RowSorter | None = None
 
@@ -38,7 +38,7 @@ class LiveKeys:
         if self._sorter is None:
             return sum(self._is_live.values())
         self._write_part()
-        # The rows of a key are neighbours now, and the last one is the newest.
+        # After sorting, the rows of each key are adjacent, and the newest comes last.
         rows = chain(chain.from_iterable(self._sorter.pieces()), [b""])
         return sum(row[-1] for row, after in pairwise(rows) if row[:DIGEST_BYTES] != after[:DIGEST_BYTES])
 
@@ -52,7 +52,7 @@ class LiveKeys:
             self._write_part()
 
     def _write_part(self) -> None:
-        """Move the keys to the sorter. A row is the digest, the number of this part, and 1 if it is live."""
+        """Spill the keys to the sorter. Each row holds the digest, the batch number and an is-live byte."""
         number = self._parts.to_bytes(PART_NUMBER_BYTES)
         endings = number + b"\x00", number + b"\x01"
         try:

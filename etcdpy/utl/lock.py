@@ -25,10 +25,10 @@ RETRY_S: Final = 0.05
 
 @contextmanager
 def lock_data_directory(layout: Layout, timeout_s: float) -> Iterator[None]:
-    """Lock a data directory as a member does: etcd locks the database, etcdpy a separate file.
+    """Take the lock that a running member holds: the database file for etcd, a lock file for etcdpy.
 
     Args:
-        timeout_s: how long to wait for a running member to stop; 0 means without a limit.
+        timeout_s: how long to wait for a running member to stop; 0 waits indefinitely.
 
     Raises:
         CommandError: a member is still running after the timeout.
@@ -45,7 +45,7 @@ def lock_data_directory(layout: Layout, timeout_s: float) -> Iterator[None]:
 def lock_database(database: Path, timeout_s: float) -> Iterator[None]:
     """Lock a database file inside or outside a data directory. Raises CommandError."""
     path = database.parent.parent / LOCK_FILE_NAME if is_lmdb(database) else database
-    if not path.is_file():  # a copy, a pipe, or no member has been started in the directory
+    if not path.is_file():  # nothing to lock: a copy, a pipe, or a directory that no member has used
         yield
         return
     with _locked(path, os.O_RDONLY, timeout_s):
@@ -66,10 +66,7 @@ def _locked(path: Path, flags: int, timeout_s: float) -> Iterator[None]:
 
 
 def _lock_until(path: Path, descriptor: int, deadline: float) -> None:
-    """Retry until the lock is free, because `flock` has no timeout.
-
-    Raises CommandError after the deadline.
-    """
+    """Poll for the lock, because `flock` has no timeout. Raises CommandError after the deadline."""
     while True:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

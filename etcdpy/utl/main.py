@@ -1,8 +1,8 @@
-"""Entry point of `etcdpyutl`: runs the command that the command line names and reports errors.
+"""Entry point of `etcdpyutl`: parses the command line, runs the command and reports errors.
 
-The program has the commands, flags, output, errors and exit codes of etcdutl 3.7, and works on data
-directories of etcdpy and of etcd. Its own commands `import` and `export` convert a stopped member from etcd
-to etcdpy and back.
+The program has the commands, flags, output, errors and exit codes of etcdutl 3.7, and works on the data
+directories of both etcdpy and etcd. The additional commands `import` and `export` convert a stopped member
+from etcd to etcdpy and back.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 __all__ = ["ROOT", "main"]
 
-# Errors caused by damaged files or by the disk. All others are bugs and end the program with a traceback.
+# Errors caused by damaged files or disk failures. Unexpected exceptions are bugs and print a traceback.
 FILE_ERRORS: Final = (
     bolt.BoltError,
     wal.WalError,
@@ -61,7 +61,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     except CommandError as error:
         return _report_error(str(error), error.code)
     except KeyboardInterrupt:
-        return 128 + signal.SIGINT  # as a shell reports it
+        return 128 + signal.SIGINT  # the shell's convention for termination by a signal
     except MemoryError:
         return _report_error("there is not enough memory", EXIT_ERROR)
     except OSError as error:

@@ -95,9 +95,9 @@ def _parse_target(text: str) -> Version:
 
 
 def _plan_steps(current: Version, target: Version) -> list[Version]:
-    """Return the versions between two schemas, ending with the target.
+    """Return the storage versions to migrate through, ending with the target.
 
-    Raises CommandError if one is unknown.
+    Raises CommandError if a version is unknown.
     """
     if current.major != target.major:
         raise CommandError("cannot create migration plan: changing major storage version is not supported")
@@ -121,7 +121,7 @@ def _check_log(layout: Layout, target: Version) -> None:
 
 
 def _needed_version(entry: WireEntry) -> Version:
-    """Return the oldest version that can read an entry. Version 3.5 knows all kinds of requests but one."""
+    """Return the oldest version that can read an entry. Only `downgrade_version_test` needs more than 3.5."""
     if EntryType(entry.Type) is EntryType.NORMAL:
         try:
             request = InternalRaftRequest.FromString(entry.Data)

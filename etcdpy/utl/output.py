@@ -1,7 +1,7 @@
 """Output of `etcdpyutl`: results on standard output, log lines on standard error.
 
-A result is one row of named values. The bytes of each format equal those of etcdutl 3.7, because scripts
-parse them.
+A result is one row of named values. Each format matches etcdutl 3.7 byte for byte, because scripts parse the
+output.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def print_result(values: Sequence[ResultValue], write_out: str) -> None:
 
 
 def os_error_text(error: OSError) -> str:
-    """Return an error text such as `open FILE: no such file or directory`, as Go's `PathError` has it."""
+    """Format an OSError like Go's `PathError`, for example `open FILE: no such file or directory`."""
     reason = (error.strerror or str(error)).lower()
     return f"open {error.filename}: {reason}" if error.filename else reason
 

@@ -1,8 +1,8 @@
 """The commands `snapshot status` and `snapshot restore`.
 
-A restore creates the data directory for a member of a new cluster with existing data. The ids are computed
-from the flags. The log is that of any new cluster: one committed configuration change for each member. A raft
-snapshot and the database are at the index of the last change.
+A restore creates the data directory for a member of a new cluster that starts with existing data. The ids are
+computed from the flags. As in any new cluster, the log contains one committed configuration change per
+member. The Raft snapshot and the database are at the index of the last of these changes.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def status(arguments: Sequence[str], options: Options) -> None:
 
 
 def _read_status(path: Path) -> bolt.Status:
-    """Return the status of a file. A database of etcdpy has that of its snapshot, but its own size."""
+    """Return a file's status. For an etcdpy database, all fields but the size match a snapshot of it."""
     try:
         with open_backup(path) as contents, closing(LiveKeys()) as keys:
             return bolt.summarize(contents.buckets, contents.size_bytes, keys)

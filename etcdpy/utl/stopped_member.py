@@ -63,7 +63,7 @@ class StoppedMember:
         return stored_term
 
     def entries_after(self, index: int) -> list[tuple[int, bytes]]:
-        """Return index and encoding of all entries after an index."""
+        """Return `(index, encoded entry)` for every entry after `index`."""
         return [(entry.Index, entry.SerializeToString()) for entry in self.entries if entry.Index > index]
 
     def hard_state_at(self, index: int) -> HardState:
@@ -83,7 +83,7 @@ class StoppedMember:
 
 
 def read_member(layout: Layout) -> StoppedMember:
-    """Read a member's newest raft snapshot and the log behind it.
+    """Read a member's newest Raft snapshot and the log entries after it.
 
     Raises:
         CommandError: the directory holds no log.
@@ -119,7 +119,7 @@ def _newest_snapshot(layout: Layout) -> WireSnapshot | None:
 
 
 def _read_log(layout: Layout, snapshot: WireSnapshot | None) -> wal.Recovered:
-    """Read the log like `wal.Log.open`, but leave an incomplete last record in the file."""
+    """Read the log like `wal.Log.open`, but without truncating a torn last record."""
     mark = wal.SnapshotRecord()
     if snapshot is not None:
         metadata = snapshot.metadata
@@ -155,7 +155,7 @@ def replay_membership(
         try:
             _apply_entry(membership, v2, entry)
         except (MembershipError, MalformedMember, BadVersion, DecodeError):
-            continue  # the member has rejected or skipped this entry, too
+            continue  # the member also rejected or skipped this entry
     return membership.state(), memory.items(Bucket.V2)
 
 
@@ -176,7 +176,7 @@ def _apply_entry(membership: Membership, v2: V2Extension, entry: WireEntry) -> N
 
 
 class _MemoryBuckets:
-    """Buckets in memory, with the interface of the backend."""
+    """In-memory buckets that implement the backend's interface."""
 
     def __init__(self) -> None:
         self._values: dict[tuple[int, bytes], bytes] = {}

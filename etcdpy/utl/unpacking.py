@@ -1,6 +1,6 @@
-"""Unpacks a database that is compressed or in an archive. Formats are recognised by content, not by name.
+"""Unpacks a compressed or archived database. Formats are detected by content, not by file name.
 
-Each layer is written to a temporary file without a name, so nothing remains after an error or a crash.
+Each layer is written to an anonymous temporary file, so nothing is left behind after an error or a crash.
 """
 
 from __future__ import annotations
@@ -33,22 +33,22 @@ if TYPE_CHECKING:
 __all__ = ["is_packed", "open_unpacked"]
 
 BLOCK_BYTES: Final = 1 << 20
-LAYERS_MAX: Final = 6  # an archive can contain itself
-ZSTD_WINDOW_LOG_MAX: Final = 31  # as `zstd --long=31` writes it
+LAYERS_MAX: Final = 6  # limits nesting, because an archive can contain itself
+ZSTD_WINDOW_LOG_MAX: Final = 31  # needed for files written by `zstd --long=31`
 ZIP_MAGICS: Final = (b"PK\x03\x04", b"PK\x05\x06")
 TAR_MAGIC, TAR_MAGIC_OFFSET = b"ustar", 257
 TAR_BLOCK_BYTES: Final = 512
-TAR_HEADER_BYTES_MAX: Final = 16 << 20  # of long names and pax attributes, which are read at once
+TAR_HEADER_BYTES_MAX: Final = 16 << 20  # `tarfile` reads long names and pax attributes in one piece
 PAGE_STARTS: Final = (0, *(1 << bits for bits in range(9, 17)))
-# Unpacking leaves this much free for the other users of the volume, or this share of a small one.
+# Free space that unpacking leaves on the volume: this many bytes or this fraction, whichever is smaller.
 KEPT_BYTES, KEPT_SHARE = 256 << 20, 0.05
-# What the programs print if their input ends early.
+# Error messages of the external decompressors that indicate truncated input.
 EARLY_END_TEXTS: Final = ("premature end", "unexpected end", "ends unexpectedly", "unfinished stream")
 
 
 @dataclass(frozen=True, slots=True)
 class Compression:
-    """A format, the modules whose function `open` reads it, and the program of that name as a fallback."""
+    """A compression format. One of `modules` reads it; the fallback is the external program `name`."""
 
     name: str
     magics: tuple[bytes, ...]
@@ -79,10 +79,10 @@ def is_packed(head: bytes) -> bool:
 
 @contextmanager
 def open_unpacked(path: Path, directory: Path | None) -> Iterator[tuple[IO[bytes], str]]:
-    """Yield a regular file with the innermost content of `path`, and a name for it in messages.
+    """Yield a regular file with the innermost content of `path`, and a name to use in error messages.
 
     Args:
-        directory: the place of temporary files; by default that of the system.
+        directory: where to create temporary files; defaults to the system's temporary directory.
 
     Raises:
         CommandError: a layer is truncated or damaged, or an archive does not have exactly one database.
@@ -102,7 +102,7 @@ def open_unpacked(path: Path, directory: Path | None) -> Iterator[tuple[IO[bytes
 
 
 class _Unpacker:
-    """Removes one layer after the other. `stack` closes the temporary files."""
+    """Unpacks nested compression and archive layers one at a time. `stack` owns the temporary files."""
 
     def __init__(self, name: str, directory: Path | None, stack: ExitStack) -> None:
         self.name = name
@@ -121,7 +121,7 @@ class _Unpacker:
         return content
 
     def store(self, stream: IO[bytes], source: IO[bytes] | None = None) -> IO[bytes]:
-        """Copy a stream to a temporary file. The position in `source`, which it reads, is the progress."""
+        """Copy a stream to a temporary file. Progress follows the offset in `source`, the stream's input."""
         progress = Progress("Reading")
         if source is not None:
             position = partial(os.lseek, source.fileno(), 0, os.SEEK_CUR)
@@ -142,9 +142,9 @@ class _Unpacker:
         return target
 
     def _check_start(self, block: bytes) -> None:
-        """Refuse content that is no database before it is stored: a small file can unpack to any size."""
+        """Reject non-database content at its first block, because a small file can expand to any size."""
         head = block[:HEAD_BYTES]
-        # If the first page of a bbolt file is damaged, its second page replaces it.
+        # bbolt falls back to its second meta page if the first is damaged, so try each page size.
         is_bbolt = any(bolt.is_database(block[start : start + HEAD_BYTES]) for start in PAGE_STARTS)
         if not (is_bbolt or has_lmdb_magic(head) or is_packed(head)):
             raise explain_unreadable(f"the content of {self.name}", head, ValueError())
@@ -155,7 +155,7 @@ class _Unpacker:
             try:
                 with tarfile.open(fileobj=cast("IO[bytes]", _TarFile(file)), mode="r:") as archive:
                     files = [one for one in archive.getmembers() if one.isfile()]
-                    if archive.offset + TAR_BLOCK_BYTES > size:  # the block that marks the end is missing
+                    if archive.offset + TAR_BLOCK_BYTES > size:  # the end-of-archive block is missing
                         raise EOFError
                     return self._extract(file, {one.name: partial(archive.extractfile, one) for one in files})
             except tarfile.ReadError as error:
@@ -167,17 +167,17 @@ class _Unpacker:
 
     def _read_zip(self, file: IO[bytes]) -> IO[bytes]:
         with self._explained("zip"):
-            if not zipfile.is_zipfile(file):  # the list of files is at the end
+            if not zipfile.is_zipfile(file):  # a truncated zip file lacks its central directory
                 raise EOFError
             with zipfile.ZipFile(file) as archive:
                 files = [one for one in archive.infolist() if not one.is_dir()]
                 try:
                     return self._extract(file, {one.filename: partial(archive.open, one) for one in files})
-                except RuntimeError as error:  # a password, or a method that Python lacks
+                except RuntimeError as error:  # encrypted, or an unsupported compression method
                     raise CommandError(f"cannot read {self.name}: unpack it first ({error})") from error
 
     def _extract(self, source: IO[bytes], files: dict[str, Opener]) -> IO[bytes]:
-        """Return the database among the files of an archive; without one, the file that may contain it."""
+        """Extract the database from an archive or, if there is none, the one file that may contain it."""
         heads = {}
         for name, open_file in files.items():
             with _opened(open_file) as stream:
@@ -209,7 +209,7 @@ class _Unpacker:
             raise
         except MemoryError:
             raise CommandError(f"cannot unpack {self.name}: its {kind} data needs too much memory") from None
-        except Exception as error:  # each decoder has its own, and some modules are optional
+        except Exception as error:  # each decoder has its own exception types, and some are optional
             if isinstance(error, OSError) and error.errno not in (None, errno.EINVAL):
                 raise
             raise damaged(self.name, f"its {kind} data cannot be unpacked ({error})") from error
@@ -225,7 +225,7 @@ class _Unpacker:
 
 
 class _TarFile:
-    """The input of `tarfile`, which would read a header of any declared size into memory."""
+    """A file wrapper that caps read sizes, because `tarfile` would load a header of any declared size."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
@@ -261,7 +261,7 @@ def _opened(open_file: Opener) -> IO[bytes]:
 
 @contextmanager
 def _open_decompressed(compression: Compression, file: IO[bytes], name: str) -> Iterator[IO[bytes]]:
-    """Yield the content of a compressed file. Raises EOFError if the file ends early."""
+    """Yield a stream of the decompressed content. Raises EOFError if the file is truncated."""
     for module_name in compression.modules:
         try:
             module = importlib.import_module(module_name)

@@ -24,7 +24,7 @@ COMMANDS: Final = {
 
 
 def run_command(name: str, arguments: Sequence[str], options: Options) -> None:
-    """Run one of the commands. Raises CommandError."""
+    """Run the `backup` subcommand called `name`. Raises CommandError."""
     if len(arguments) != (2 if name == "export" else 1):
         wanted = "two arguments: a URL and a file" if name == "export" else "one argument: a URL"
         raise CommandError(f"backup {name} requires exactly {wanted}", EXIT_BAD_ARGUMENTS)

@@ -1,4 +1,4 @@
-"""The command `backup export`: writes the state at a moment as a snapshot that `etcdutl` restores."""
+"""The command `backup export`, which writes a point-in-time snapshot that `etcdutl` can restore."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ __all__ = ["export"]
 
 
 def export(arguments: Sequence[str], options: Options) -> None:
-    """Write the snapshot. It appears under its name only when it is complete, and replaces no file."""
+    """Write the snapshot file atomically. Never overwrite an existing file."""
     target, moment = Path(arguments[1]), read_moment(options)
     _require_absent(target)
     catalog = open_catalog(arguments[0], options)
@@ -38,7 +38,7 @@ def export(arguments: Sequence[str], options: Options) -> None:
         outcome = describe_replay(catalog, replay, left_out if has_v2 else [])
         revision = safe_revision(catalog)
         bump = bump_to(replay, revision)
-        # With the token of the old cluster, the new one would have the same id.
+        # Use a new cluster token: the old one would give the restored cluster the old cluster's id.
         token = f"{timeline.id}-{replay.index}-{revision}"
         _publish(_write_snapshot(replay, target), target)
     command = shlex.join(
@@ -83,12 +83,12 @@ def _write_snapshot(replay: Replay, target: Path) -> Path:
 
 
 def _publish(written: Path, target: Path) -> None:
-    """Give the file its name. Unlike a rename, a link fails if another file has appeared meanwhile."""
+    """Publish the file as `target`. Use a hard link, which unlike a rename fails if `target` exists."""
     try:
         os.link(written, target)
     except OSError as error:
         _require_absent(target)
-        if error.errno not in (errno.EPERM, *UNSUPPORTED):  # a file system without links
+        if error.errno not in (errno.EPERM, *UNSUPPORTED):  # these errors mean no hard link support
             raise
         written.rename(target)
     sync_name(target)

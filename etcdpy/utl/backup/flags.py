@@ -1,4 +1,4 @@
-"""What the commands of `etcdpyutl backup` share on their command line: archive, moment and output format."""
+"""Flags shared by the `etcdpyutl backup` commands: the archive, the recovery target and the output format."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ __all__ = ["open_catalog", "read_moment", "read_timeline_id", "write_result"]
 
 
 def open_catalog(url: str, options: Options) -> Catalog:
-    """List the archive at a URL."""
+    """Open the archive at a URL and return its catalog."""
     files = options.texts("identity") if "identity" in options.given else ()
     store = RetryingStore(open_store(url), options.seconds("retry-timeout"))
     archive = Archive(store, identities=Identities.from_files(map(Path, files)))
@@ -39,7 +39,7 @@ def read_timeline_id(options: Options) -> str | None:
 
 
 def read_moment(options: Options) -> Moment:
-    """Return the moment that the flags name. An empty or zero value never means the newest state."""
+    """Return the recovery target from the flags. An empty or zero value is an error, not "latest"."""
     numbers = {name: options.number(name) for name in ("revision", "index") if name in options.given}
     for name, number in numbers.items():
         if number < 1:
@@ -52,7 +52,7 @@ def read_moment(options: Options) -> Moment:
 
 
 def write_result(options: Options, fields: Mapping[str, object], lines: Iterable[str]) -> None:
-    """Write the fields for `-w json`, and otherwise the lines."""
+    """Print `fields` if the output format is JSON, and `lines` otherwise."""
     if options.text("write-out") == "json":
         lines = [json.dumps(fields, separators=(",", ":"))]
     sys.stdout.write("".join(printable(line) + "\n" for line in lines))

@@ -44,7 +44,7 @@ def list_archive(arguments: Sequence[str], options: Options) -> None:
 
 
 def verify(arguments: Sequence[str], options: Options) -> None:
-    """Check all timelines or one, and fail if anything is damaged or could not be replayed."""
+    """Verify all timelines, or the one in `--timeline`. Fail if any file is damaged or a replay fails."""
     catalog, timeline_id = open_catalog(arguments[0], options), read_timeline_id(options)
     timelines = _all_timelines(catalog) if timeline_id is None else [catalog.choose_timeline(timeline_id)]
     if all(timeline.is_empty for timeline in timelines):
@@ -66,7 +66,7 @@ def verify(arguments: Sequence[str], options: Options) -> None:
 
 
 def _all_timelines(catalog: Catalog) -> list[TimelineCatalog]:
-    """Return the timelines. Without any, `choose_timeline` says that the URL has no archive."""
+    """Return all timelines. If there are none, let `choose_timeline` raise its "no archive" error."""
     return catalog.timelines or [catalog.choose_timeline()]
 
 

@@ -1,4 +1,4 @@
-"""What `backup restore` and `backup export` make of a replay, and what they report about it."""
+"""Turns a replayed archive into snapshot contents and a report, for `backup restore` and `backup export`."""
 
 from __future__ import annotations
 
@@ -26,13 +26,14 @@ if TYPE_CHECKING:
 
 __all__ = ["Outcome", "bump_to", "contents_of", "describe_replay", "recipients_of", "safe_revision"]
 
-# Clients may have seen revisions that were never archived, as during an outage of the store.
+# Safety margin for revisions that clients saw but that were never archived, for example during an outage of
+# the backup store.
 REVISION_MARGIN: Final = 1_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The chosen moment: as fields of JSON, as a phrase, and the lines that follow the phrase."""
+    """The report on a recovery target: its JSON fields, a one-line description, and additional remarks."""
 
     fields: dict[str, object]
     moment: str
@@ -40,26 +41,26 @@ class Outcome:
 
 
 def recipients_of(replay: Replay) -> tuple[str, ...]:
-    """Return the keys for which the timeline of a replay was last encrypted."""
+    """Return the most recent encryption recipients (public keys) of the replayed timeline."""
     timeline = replay.timeline
     files = (timeline.last_header(), *reversed(timeline.bases))
     return next((file.recipients for file in files if file is not None and file.recipients), ())
 
 
 def safe_revision(catalog: Catalog) -> int:
-    """Return a revision above all that a client of any timeline can have seen."""
+    """Return a revision higher than any that clients can have seen in any timeline."""
     return catalog.highest_revision() + REVISION_MARGIN
 
 
 def bump_to(replay: Replay, revision: int) -> int:
-    """Return the bump of a snapshot restore that gives a revision. It counts from the last record."""
+    """Return the `--bump-revision` that makes a restore start at `revision`, relative to the last record."""
     last = replay.state.backend.last(Bucket.KEY)
     return revision - (0 if last is None else main_of(last[0]))
 
 
 @contextmanager
 def contents_of(replay: Replay) -> Iterator[Contents]:
-    """Clear NOSPACE, which was about the old members, and yield the buckets of a snapshot."""
+    """Clear the NOSPACE alarms, which applied to the old members, and yield the buckets of a snapshot."""
     backend, alarms = replay.state.backend, replay.state.alarms
     for alarm in alarms.list(NOSPACE):
         alarms.deactivate(alarm.memberID, NOSPACE)
@@ -71,11 +72,11 @@ def contents_of(replay: Replay) -> Iterator[Contents]:
 
 
 def describe_replay(catalog: Catalog, replay: Replay, extra_warnings: list[str]) -> Outcome:
-    """Say what was chosen, and what its user would not expect. Call this before `contents_of`."""
+    """Describe the chosen recovery target, with any warnings. Call this before `contents_of`."""
     changes, warnings = _compare_accounts(replay)
     warnings += [*_warnings(catalog, replay), *extra_warnings]
     mark, time = replay.mark, time_text(replay.mark.time_ns)
-    # A mark is made after a batch of entries, or while a member catches up.
+    # The time may be late: a timestamp marker is written after a batch of entries, or during catch-up.
     is_approximate = mark.is_approximate or mark.index != replay.index
     is_approximate |= replay.timeline.is_time_uncertain(mark.time_ns, mark.index)
     fields: dict[str, object] = {
@@ -102,7 +103,10 @@ def describe_replay(catalog: Catalog, replay: Replay, extra_warnings: list[str])
 
 
 def _compare_accounts(replay: Replay) -> tuple[list[str] | None, list[str]]:
-    """Return the changes, or None and a warning. Later files are not needed, so their damage is no error."""
+    """Return the account changes made after the recovery target, and any warnings.
+
+    If later files are unreadable, return None and a warning. The restore does not need those files.
+    """
     try:
         return account_changes(Accounts.of(replay.state), newest_accounts(replay, Progress)), []
     except (BackupError, BackendError, OSError) as error:

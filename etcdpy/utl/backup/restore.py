@@ -1,8 +1,9 @@
-"""The command `backup restore`: creates the data directory of a new member from the state at a moment.
+"""The command `backup restore`, which creates a new member's data directory by point-in-time recovery.
 
-All members of a restore begin at the same raft index, so raft would not notice if their data differed. Two
-things prevent that. Their commands must name the moment, which would otherwise depend on when each one reads
-the archive. And the ids are derived from the moment, so members that differ all the same refuse each other.
+All restored members start at the same Raft index, so Raft would not notice if their data differed. There are
+two safeguards. First, every member's command must state the recovery target explicitly; otherwise the target
+would depend on when the command reads the archive. Second, the ids are derived from the target, so members
+that were restored to different states reject each other.
 """
 
 from __future__ import annotations
@@ -43,7 +44,10 @@ EXPLICIT_FLAGS: Final = frozenset(("timeline", "revision", "bump-revision"))
 
 
 def restore(arguments: Sequence[str], options: Options) -> None:
-    """Restore one member. For a cluster of several without explicit flags, only print the commands."""
+    """Restore one member's data directory.
+
+    For a multi-member cluster without all `EXPLICIT_FLAGS`, only print the command to run for each member.
+    """
     url, moment = arguments[0], read_moment(options)
     is_alone = len(parse_initial_cluster(options.text("initial-cluster"))) <= 1
     if not is_alone and not EXPLICIT_FLAGS.issubset(options.given):
@@ -57,7 +61,7 @@ def restore(arguments: Sequence[str], options: Options) -> None:
         with replayed(timeline, moment, parent=staging.data_dir, progress=Progress) as replay:
             revision = _new_revision(catalog, options, replay.revision, [timeline])
             cluster = _new_cluster(options, replay, revision, is_alone=is_alone)
-            # The other members of this restore may be running already, with a timeline of their own.
+            # Other members of the restored cluster may already be running and writing a new timeline.
             own = [one for one in catalog.timelines if one.timeline.cluster_id == cluster.id]
             _check_above(catalog, replay.revision, revision, set(catalog.timelines).difference(own))
             outcome = describe_replay(catalog, replay, [_repetition_warning(one) for one in own])
@@ -86,7 +90,7 @@ def restore(arguments: Sequence[str], options: Options) -> None:
 
 
 def _demand_explicit_flags(url: str, moment: Moment, options: Options) -> None:
-    """Print the commands for all members, and raise CommandError."""
+    """Print an explicit restore command for each member, then raise CommandError."""
     catalog = open_catalog(url, options)
     timeline = catalog.choose_timeline(read_timeline_id(options))
     choice = choose_files(timeline, moment)
@@ -110,7 +114,7 @@ def _demand_explicit_flags(url: str, moment: Moment, options: Options) -> None:
 
 
 def _new_revision(catalog: Catalog, options: Options, restored: int, below: Iterable[TimelineCatalog]) -> int:
-    """Return the first revision of the new cluster. Raises CommandError unless it is above some timelines."""
+    """Return the new cluster's first revision. Raises CommandError if a timeline in `below` reached it."""
     is_given = "bump-revision" in options.given
     revision = restored + options.number("bump-revision") if is_given else safe_revision(catalog)
     if revision > REVISION_MAX // 2:
@@ -131,14 +135,14 @@ def _check_above(catalog: Catalog, restored: int, revision: int, below: Iterable
 
 
 def _new_cluster(options: Options, replay: Replay, revision: int, *, is_alone: bool) -> Cluster:
-    """Return the cluster of the flags, with ids that no cluster with other data has."""
+    """Build the new cluster from the flags, with ids that differ from any cluster that has other data."""
     own_part = os.urandom(8).hex() if is_alone else f"{replay.timeline.id}-{replay.index}-{revision}"
     token = f"{options.text('initial-cluster-token')}-{own_part}"
     return new_cluster(parse_initial_cluster(options.text("initial-cluster")), token, options.text("name"))
 
 
 def _notes(replay: Replay) -> list[tuple[bytes, bytes]]:
-    """Return the rows that tell the new member its parent timeline, and that its backup was encrypted."""
+    """Return the rows that record the new member's parent timeline and whether its backup was encrypted."""
     origin, settings = Origin(replay.timeline.id, replay.index), Settings(bool(recipients_of(replay)))
     return [(ORIGIN_KEY, origin.encode()), (SETTINGS_KEY, settings.encode())]
 
@@ -153,7 +157,7 @@ def _repetition_warning(timeline: TimelineCatalog) -> str:
 def _commands(
     url: str, options: Options, timeline: TimelineCatalog, revision: int, index: int | None, bump: int
 ) -> dict[str, str]:
-    """Return the command of each member by its name."""
+    """Return each member's restore command, keyed by member name."""
     shared = ["etcdpyutl", "backup", "restore", url, f"--timeline={timeline.id}", f"--revision={revision}"]
     shared += [f"--index={index}"] if index else []
     shared += [f"--bump-revision={bump}", *(f"--identity={file}" for file in options.texts("identity"))]
@@ -170,7 +174,7 @@ def _commands(
 
 
 def _path_for(member: str, options: Options, flag: str) -> str:
-    """Return a directory for another member. If its last part has the local name, that is replaced."""
+    """Return the path in `flag` for `member`, replacing the local member's name in its last component."""
     path = Path(options.text(flag))
     if not path.name or "name" not in options.given:
         return options.text(flag)
