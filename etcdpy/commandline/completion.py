@@ -1,7 +1,7 @@
-"""Shell completion scripts for bash, zsh, fish and PowerShell, generated from the tree of commands.
+"""Generates shell completion scripts for bash, zsh, fish and PowerShell from the command tree.
 
-Each script contains a table of what may follow each command, so that the shell completes a word without
-starting Python.
+Each script embeds a table of the words that may follow each command, so that completion does not need to
+start Python.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def completion_script(root: Command, shell: str) -> str:
 
 
 def parse_shell(root: Command, arguments: Sequence[str]) -> str:
-    """Return the shell that the arguments of `completion` name. Raises UsageError."""
+    """Return the shell named in the arguments of the `completion` command. Raises UsageError."""
     command = root.child("completion")
     if len(arguments) != 1:
         raise UsageError(f"accepts 1 arg(s), received {len(arguments)}", command)
@@ -42,7 +42,7 @@ def parse_shell(root: Command, arguments: Sequence[str]) -> str:
 
 
 def _paths(command: Command, words: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Command]]:
-    """Yield each command below this one with the words that name it."""
+    """Yield `(path, command)` for this command and all of its subcommands, recursively."""
     yield words, command
     for child in command.commands:
         yield from _paths(child, (*words, child.name))

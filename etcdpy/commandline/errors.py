@@ -25,7 +25,7 @@ EXIT_BAD_ARGUMENTS: Final = 128
 
 
 class CommandError(Exception):
-    """A command has failed. The program prints the text, unless it is empty, and exits with `code`."""
+    """A command failed. The program prints the message, if there is one, and exits with `code`."""
 
     def __init__(self, text: str, code: int = EXIT_ERROR) -> None:
         super().__init__(hide_in_message(text))

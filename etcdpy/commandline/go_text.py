@@ -48,11 +48,11 @@ UNESCAPES: Final = {escape[1]: letter for letter, escape in ESCAPES.items()}
 DELETE: Final = 0x7F
 # Surrogates that represent bytes that are not valid UTF-8.
 INVALID_BYTES: Final = range(0xDC80, 0xDD00)
-# What Go's `strings` and `fmt` call space. Python's `strip` and `split` also take U+001C to U+001F.
+# The characters that Go's `strings` and `fmt` treat as whitespace. Python also includes U+001C to U+001F.
 SPACES: Final = "\t\n\v\f\r \x85\xa0\u1680\u2028\u2029\u202f\u205f\u3000" + "".join(
     map(chr, range(0x2000, 0x200B))
 )
-# A quoted word, or a word up to the next space. In Go's regular expressions only these five are spaces.
+# Matches a quoted or unquoted word. Go's regular expressions treat only these five characters as whitespace.
 WORD: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'[^']*'|[^'"\t\n\f\r ][^\t\n\f\r ]*""")
 NUMERIC_ESCAPE: Final = re.compile(r"x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-7]{3}")
 
@@ -74,8 +74,8 @@ def _parse(text: str, base: int, function: str, lowest: int, highest: int) -> in
     if not digits.isascii() or not digits[:1].isalnum() or digits[-1:].isspace():
         raise ValueError(f"{context}: invalid syntax")
     if base != 0:
-        # Go accepts underscores and a prefix like 0x only with base 0, Python always. A leading 0
-        # makes the prefix invalid.
+        # Go accepts underscores and prefixes such as 0x only with base 0, but Python always does. Make `int`
+        # reject both; the leading 0 invalidates a prefix.
         digits = "0" + digits.replace("_", "!")
     if base == 0 and re.fullmatch(r"0[0-7]+", digits):
         digits = f"0o{digits}"
@@ -110,7 +110,7 @@ def _escape(letter: str) -> str:
 
 
 def unquote(text: str) -> tuple[str, int]:
-    """Decode the quoted string at the beginning of `text`. Return it and the position after the quote.
+    """Decode the quoted string at the start of `text`. Return its value and its end position.
 
     Raises ValueError.
     """
@@ -214,5 +214,6 @@ def _json_letter(letter: str) -> str:
     number = ord(letter)
     if number in INVALID_BYTES:
         return r"\ufffd"
-    is_control = number < 0x20 or 0x80 <= number < 0xA0  # Go leaves the second kind, which terminals obey too
+    # Unlike Go, also escape C1 controls, which terminals interpret
+    is_control = number < 0x20 or 0x80 <= number < 0xA0
     return f"\\u{number:04x}" if is_control or letter in "<>&\u2028\u2029" else letter

@@ -1,4 +1,4 @@
-"""Help pages: usage, subcommands and flags of a command, formatted as the cobra library formats them."""
+"""Formats help pages (usage, subcommands and flags) like Go's cobra library."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def _subcommand_lines(root: Command, command: Command) -> list[str]:
 
 
 def _groups_with_visible_flags(root: Command, command: Command) -> Iterator[Command]:
-    """Yield the groups above a command whose flags its help page lists, from the nearest to the root."""
+    """Yield the parent groups whose flags appear on a command's help page, innermost first."""
     above = [root]
     for name in command.parents[1:]:
         child = above[-1].child(name)

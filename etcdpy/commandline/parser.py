@@ -1,6 +1,6 @@
-"""Command-line parser: nested commands, long and short flags, and errors in the words of etcdctl and etcdutl.
+"""A command-line parser with nested commands and long and short flags, compatible with etcdctl and etcdutl.
 
-Those programs use the Go libraries cobra and pflag. Users and scripts know their error messages, so this
+Those programs use the Go libraries cobra and pflag. Users and scripts rely on their error messages, so this
 parser accepts the same syntax and reports the same errors. `Command` and `Flag` describe a program; `parse`
 returns the command to run with its arguments and options.
 """
@@ -45,7 +45,7 @@ Value = str | int | bool | Seconds | tuple[str, ...]
 class Flag:
     """A command-line flag.
 
-    Its type is that of `default`; a tuple is a comma-separated list that may be repeated.
+    The type of `default` determines the flag's type. A tuple means a repeatable, comma-separated list.
     """
 
     name: str
@@ -61,7 +61,7 @@ class Flag:
 
     @property
     def type_name(self) -> str:
-        """The type as help pages show it."""
+        """The name of the flag's type on help pages."""
         match self.default:
             case bool():
                 return ""
@@ -135,13 +135,13 @@ class Command:
     Attributes:
         short: description in the list of commands.
         long: description on the command's own help page; by default `short`.
-        example: text of the section "Examples" on the help page.
+        example: text of the "Examples" section on the help page.
         usage: usage line with the full path of the command.
         parents: names of the program and of the groups above the command.
         title: section of the parent's help page that lists the command.
         titles: sections of the command's own help page, in order.
         has_hidden_flags: whether help pages omit the command's flags.
-        is_addition: whether etcd's program lacks the command. It takes no abbreviation from the others.
+        is_addition: whether only etcdpy has the command. An abbreviation prefers etcd's commands.
     """
 
     name: str
@@ -261,7 +261,7 @@ def parse_flags(flags: Sequence[Flag], argv: Sequence[str]) -> tuple[list[str], 
 
 
 def _find_command(root: Command, argv: list[str], *, by_prefix: bool) -> tuple[list[Command], list[str]]:
-    """Return the path from the root to the named command, and the words that do not belong to the path."""
+    """Return the chain of commands from the root to the selected one, and the remaining words."""
     path = [root]
     rest: list[str] = []
     position = 0
@@ -288,7 +288,7 @@ def _find_command(root: Command, argv: list[str], *, by_prefix: bool) -> tuple[l
 
 
 def _flags_with_value(path: Sequence[Command]) -> set[str]:
-    """Return the flags, in both spellings, whose value may be the next word."""
+    """Return the long and short spellings of all flags that can take the next word as their value."""
     flags = [flag for group in path for flag in group.flags if not isinstance(flag.default, bool)]
     return {label for flag in flags for label in (f"--{flag.name}", f"-{flag.short}")}
 
@@ -310,7 +310,7 @@ def _result_of_help(root: Command, words: list[str], *, by_prefix: bool) -> Help
 
 
 def help_command(root: Command) -> Command:
-    """Return the description of the command `help`, which every program has."""
+    """Return the built-in `help` command."""
     return Command(
         "help",
         "Help about any command",
@@ -323,12 +323,12 @@ def help_command(root: Command) -> Command:
 
 
 def help_flag(command: Command) -> Flag:
-    """Return the description of the flag `--help`, which every command has."""
+    """Return the built-in `--help` flag of a command."""
     return Flag("help", False, f"help for {command.name}", short="h")
 
 
 def _parse_flag(flags: Sequence[Flag], word: str, remaining: list[str]) -> tuple[Flag, str]:
-    """Return the flag that a word names and the text of its value, which may be taken from the next word."""
+    """Return the flag in `word` and its unparsed value, which may be popped from `remaining`."""
     if word.startswith("--"):
         name, equals, value = word[2:].partition("=")
         flag = next((flag for flag in flags if flag.name == name), None)
@@ -342,7 +342,7 @@ def _parse_flag(flags: Sequence[Flag], word: str, remaining: list[str]) -> tuple
         if flag is None:
             raise ValueError(f"unknown shorthand flag: '{name}' in {word}")
         if isinstance(flag.default, bool) and word[2:3] not in ("", "="):
-            remaining.append(f"-{word[2:]}")  # several one-letter flags in one word
+            remaining.append(f"-{word[2:]}")  # combined short flags, as in `-ab`
             return flag, "true"
         label = f"'{name}' in {word}"
     if equals:
@@ -355,7 +355,7 @@ def _parse_flag(flags: Sequence[Flag], word: str, remaining: list[str]) -> tuple
 
 
 def _suggestions(root: Command, typed: str) -> str:
-    """Return the hint that lists commands with names similar to the one typed, or an empty text."""
+    """Return a "Did you mean this?" hint that lists similar command names, or an empty string."""
     similar = [
         command.name
         for command in root.commands
@@ -366,7 +366,7 @@ def _suggestions(root: Command, typed: str) -> str:
 
 
 def _edit_distance(left: str, right: str) -> int:
-    """Return the Levenshtein distance of two texts."""
+    """Return the Levenshtein distance between two strings."""
     row = list(range(len(right) + 1))
     for i, letter in enumerate(left, 1):
         diagonal, row[0] = row[0], i

@@ -1,4 +1,4 @@
-"""A line on standard error that shows how far long work is. It appears only on a terminal."""
+"""A progress line on standard error for long operations. It is shown only on a terminal."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ DEFAULT_COLUMNS: Final = 80
 
 
 class Progress:
-    """Shows the progress of one step during a `with` block, and erases the line at its end.
+    """Shows the progress of one step during a `with` block, and erases the line afterwards.
 
-    A thread draws it, so the time continues while the work waits for a disk or a server.
+    A background thread redraws the line, so the elapsed time keeps updating while the work blocks on I/O.
 
     Args:
-        total: the amount of work, 0 if it is not known. It may be set later.
-        in_bytes: whether the amounts are sizes, which are then shown too.
-        measure: returns the amount that is done, for work that does not call `advance`.
+        total: the amount of work, or 0 if unknown. It may be set later.
+        in_bytes: whether the amounts are byte counts, which are then displayed too.
+        measure: returns the amount completed so far, for work that does not call `advance`.
     """
 
     def __init__(
@@ -70,7 +70,7 @@ class Progress:
     def _draw(self) -> None:
         if self._measure is not None:
             self._done = max(self._done, self._measure())
-        # A line that wraps could not be overwritten.
+        # Truncate to the terminal width, because a wrapped line cannot be overwritten.
         line = self._text().ljust(self._width)[: _columns() - 1]
         self._width = len(line)
         _write(f"\r{line}")
@@ -89,7 +89,7 @@ class Progress:
 
 
 def file_progress(label: str, path: Path, expected_bytes: int = 0) -> Progress:
-    """Return a display for a file that is being written: its share of an estimated size, or its size."""
+    """Return a `Progress` that tracks a growing file, as a percentage if `expected_bytes` is given."""
 
     def measure() -> int:
         try:

@@ -16,7 +16,7 @@ API_VERSION: Final = ETCD_VERSION.rpartition(".")[0]
 def version_text(name: str) -> str:
     """Return the versions of the program `name` and of the etcd API.
 
-    Under the name of etcd's own program, it has the version of etcd, because scripts compare it.
+    When invoked as `etcdctl` or `etcdutl`, report etcd's version instead, because scripts check it.
     """
     called = Path(sys.argv[0]).name
     if called in ("etcdctl", "etcdutl"):
