@@ -1,8 +1,8 @@
 """Feature gates (`--feature-gates`), which enable or disable experimental features.
 
-In `--feature-gates=Gate=true,AllBeta=false` a named gate takes precedence over its stage, and a stage over
-the default of the gate. Gates and stages are those of etcd. A gate can exist before its feature;
-`unsupported` then reports that it has no effect.
+In `--feature-gates=Gate=true,AllBeta=false`, a named gate overrides its stage, and a stage overrides the
+gate's default. The gates and stages are the same as etcd's. If a gate's feature is not implemented, the
+`unsupported` module reports that the gate has no effect.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class BadFeatureGates(ConfigError):
 
 
 def parse_gates(text: str) -> dict[str, bool]:
-    """Parse `--feature-gates`. Return the values of the gates and stages in the order of the text."""
+    """Parse `--feature-gates`. Return the value of each listed gate and stage, in the order given."""
     values: dict[str, bool] = {}
     for part in text.split(","):
         part = part.strip()

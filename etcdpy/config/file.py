@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from etcdpy.config.value_types import ValueType
 
-# etcd's names of the Go types of the blocks, for error messages.
+# The Go type of each nested block in etcd, used in error messages.
 BLOCKS = {
     "client-transport-security": "embed.securityConfig",
     "peer-transport-security": "embed.securityConfig",
@@ -34,7 +34,7 @@ BLOCKS = {
     "discovery-config/auth": "clientv3.AuthConfig",
     "socket-options": "transport.SocketOpts",
 }
-# etcd decodes these settings into another structure, whose name is in the error messages.
+# etcd decodes these settings into its `configJSON` struct, so error messages name that instead of `Config`.
 CONVERTED = frozenset(
     {
         *("listen-peer-urls", "listen-client-urls", "listen-client-http-urls"),
@@ -48,7 +48,7 @@ IGNORED_PART = "ignored a part of the config file"
 
 
 def _keys() -> dict[str, tuple[str, ValueType[Any]]]:
-    """Return name and type of the flags by their key in a config file, `block/key` for keys in a block."""
+    """Map each config file key to its flag name and type. Nested keys have the form `block/key`."""
     keys = {
         flag.file_key: (flag.name, flag.value_type) for flag in FLAGS.values() if flag.file_key is not None
     }
@@ -64,7 +64,7 @@ KEYS = _keys()
 
 @dataclass(frozen=True, slots=True)
 class FileWarning:
-    """A line of a config file that has no effect, or probably not the intended one."""
+    """A warning about a config file line that has no effect or is probably a mistake."""
 
     line: int
     message: str
@@ -115,12 +115,12 @@ def _read_document(document: Document) -> ConfigFile:
 
 
 def _read_block(block: Mapping[object, object], prefix: str, document: Document, found: ConfigFile) -> None:
-    # Sorted like Go's JSON objects, so that the same one of several errors is reported.
+    # Sort the keys as Go's JSON encoder does, so that we report the same first error as etcd.
     for written, value in sorted(block.items(), key=lambda item: str(item[0])):
         key = prefix + str(written).lower()
         line = document.lines.get(key, 0)
         if key not in KEYS and key not in BLOCKS:
-            # Without a colon and a space, a key contains the value, which may be a secret.
+            # If `: ` is missing, the key includes the value. Cut the value off, because it may be a secret.
             name = re.split("[:= \t]", key)[0]
             hint = key_hint(key, BLOCKS) if name == key else SYNTAX_HINT
             found.warnings.append(FileWarning(line, f"ignored unknown key {name} in the config file", hint))
@@ -156,7 +156,7 @@ def _load_value(key: str, value_type: ValueType[Any], value: object, line: int) 
 
 
 def _doubt(value_type: ValueType[Any], value: object) -> str:
-    """Return the remedy if a valid value is probably not the intended one."""
+    """Return a hint if a value is valid but probably a mistake, and an empty string otherwise."""
     if value_type is DURATION and 0 < value_type.load(value) < DURATION_USUAL_MIN_S:
         return f"the unit is nanoseconds; write {value}000000000 for {value}s"
     if isinstance(value, str) and value.startswith(("\u201c", "\u2018", "\xa0")):

@@ -1,12 +1,13 @@
-"""The table of all settings of the server: name, type, default and description.
+"""The table of all server settings: name, type, default and description.
 
-Each class below is a section of `--help`, and each attribute is a flag. The name of the flag is the
-attribute's name with dashes and without its unit (`election_timeout_ms` is `--election-timeout`). The
-environment variable is the same name in capitals after `ETCD_`. The key in a config file is the name of the
-flag, unless `file_key` is given. Names and defaults are exactly those of etcd 3.7; `discovery`,
-`discovery_proxy` and `enable_v2` are from older releases. Some flags exist only in etcdpy.
+Each class below is a section of `--help`, and each attribute is a flag. The flag name is the attribute name
+with dashes and without the unit suffix (`election_timeout_ms` is `--election-timeout`). The environment
+variable is `ETCD_` followed by the flag name in upper case. The config file key is the flag name, unless
+`file_key` is given. Names and defaults match etcd 3.7 exactly; `discovery`, `discovery_proxy` and `enable_v2`
+come from older releases. Some flags exist only in etcdpy.
 
-`Config` inherits all classes. Only `Config` has the methods of a dataclass, because making them takes time.
+`Config` inherits from all of these classes. Dataclass methods are generated only for `Config`, because
+generating them slows down startup.
 """
 
 from __future__ import annotations
@@ -69,7 +70,7 @@ def flag(
     """Declare a setting.
 
     Args:
-        file_key: key in a config file: "" is the name of the flag, None excludes it from config files.
+        file_key: the config file key. "" means the flag name; None excludes the flag from config files.
         is_secret: whether the value must not be shown.
     """
     declared: Any = field(
@@ -82,7 +83,7 @@ def flag(
             "is_secret": is_secret,
         },
     )
-    # Typed as the value, so that type checkers accept it as the default of the attribute.
+    # Give the field the value's type, so that type checkers accept it as the attribute's default.
     as_value: T = declared
     return as_value
 
@@ -567,7 +568,7 @@ SECTIONS = (
 
 @dataclass(frozen=True, slots=True)
 class Flag:
-    """A setting as the parsers and `--help` use it."""
+    """The definition of one setting, used by the parsers and by `--help`."""
 
     name: str
     attribute: str

@@ -54,7 +54,7 @@ def _deprecated_flags() -> list[str]:
 
 
 def build_info() -> dict[str, str]:
-    """Return versions and platform by the names of etcd's log fields."""
+    """Return version and platform information, keyed by etcd's log field names."""
     machine = platform.machine()
     return {
         "etcd-version": ETCD_VERSION,

@@ -1,4 +1,4 @@
-"""Remedies for mistakes in the settings: misspelt names, misplaced keys, values of the wrong type."""
+"""Hints for configuration mistakes: misspelt names, misplaced keys and values of the wrong type."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from etcdpy.config.value_types import ValueType
 
 SIMILARITY_MIN = 0.8
-# Keys in the sample files of earlier releases of etcd.
+# Keys that appear in the sample config files of older etcd releases, with a hint for each.
 OBSOLETE_KEYS = {
     "debug": "use log-level: debug",
     "log-output": "use log-outputs, which is a list",
@@ -45,13 +45,13 @@ def _letters(name: str) -> str:
 
 
 def key_hint(key: str, blocks: Iterable[str]) -> str:
-    """Return the remedy for an unknown key of a config file, given as `block/key`."""
+    """Return a hint for an unknown config file key, given as `block/key`."""
     block, _, written = key.rpartition("/")
     if written in OBSOLETE_KEYS:
         return OBSOLETE_KEYS[written]
     if written.startswith("proxy") or written in removed_flags.IGNORED:
         return REMOVED
-    # The keys that a name may stand for: a flag for its key, a key for itself in each block that has it.
+    # Map each name that the user may have meant (a flag name or a bare key) to its full config file keys.
     meanings: dict[str, list[str]] = {}
     for known in [*blocks, *(flag.file_key for flag in FLAGS.values() if flag.file_key)]:
         meanings.setdefault(known.rpartition("/")[2], []).append(known)
@@ -74,7 +74,7 @@ def _place(key: str) -> str:
 
 
 def value_hint(value_type: ValueType[Any], value: object) -> str:
-    """Return the remedy for a value in a config file that has the wrong type."""
+    """Return a hint for a config file value that has the wrong type."""
     if value_type is DURATION:
         try:
             return f"write nanoseconds: {round(parse_duration(str(value)) * NANOSECONDS)}"
@@ -88,7 +88,7 @@ def value_hint(value_type: ValueType[Any], value: object) -> str:
 
 
 def text_hint(value_type: ValueType[Any]) -> str:
-    """Return the remedy for an invalid value of a flag or a variable; empty if the error has it."""
+    """Return a hint for an invalid flag or variable value; empty if the error message is enough."""
     if value_type is DURATION:
         return "write a number with a unit, such as 500ms, 5s or 1h"
     if value_type is BOOL:

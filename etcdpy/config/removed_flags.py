@@ -1,9 +1,9 @@
-"""Flags that etcd has removed: `experimental-*`, those of v2 discovery, and those of even older releases.
+"""Flags that etcd has removed: the `experimental-*` flags, the v2 discovery flags, and even older ones.
 
-etcd 3.7 refuses removed flags. etcdpy accepts them like etcd 3.6, so that a member can be upgraded before its
-flags are changed. A removed flag sets a new flag or a feature gate, takes precedence over the new flag, and
-causes a warning. It is an error to give both for feature gates and for `warning-unary-request-duration`.
-Flags that had no effect even before are ignored without a warning.
+etcd 3.7 rejects removed flags. etcdpy accepts them as etcd 3.6 does, so that a member can be upgraded before
+its flags are changed. A removed flag sets its replacement (a flag or a feature gate), overrides it, and logs
+a warning. For feature gates and `warning-unary-request-duration`, setting both the old and the new form is an
+error. Flags that etcd already ignored are ignored without a warning.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 PREFIX = "experimental-"
 
-# Flags that exist without the prefix now.
+# Flags that etcd renamed by dropping the `experimental-` prefix.
 RENAMED = frozenset(
     {
         "bootstrap-defrag-threshold-megabytes",
@@ -53,7 +53,7 @@ GATED: Mapping[str, str] = {
     "experimental-txn-mode-write-with-shared-buffer": "TxnModeWriteWithSharedBuffer",
 }
 
-# Accepted with or without a value, and ignored.
+# Obsolete flags that are accepted, with or without a value, and ignored.
 IGNORED = frozenset(
     {
         "cluster-active-size",
@@ -74,13 +74,13 @@ IGNORED = frozenset(
     }
 )
 
-# Flags that still exist, with etcd's warning about their removal.
+# Deprecated flags that etcd still accepts, each with etcd's deprecation warning.
 DEPRECATED = {
     "max-snapshots": "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
     "v2-deprecation": "--v2-deprecation is deprecated and scheduled for removal in v3.8. "
     "The default value is enforced, ignoring user input.",
 }
-# Flags of v2 discovery. They are accepted for a member that has data and does not need them.
+# The v2 discovery flags. They are accepted for a member that already has data and so skips discovery.
 V2_DISCOVERY_FLAGS = ("discovery", "discovery-proxy")
 DISCOVERY_REPLACEMENT = "--discovery-token and --discovery-endpoints"
 UNARY = "warning-unary-request-duration"
@@ -125,7 +125,7 @@ def with_gate(text: str, old: str, gate: str, on: bool) -> str:
     try:
         gates = parse_gates(text)
     except BadFeatureGates:
-        # The invalid value is refused later, with an error of its own.
+        # Leave the invalid value unchanged; validation reports it later.
         return text
     if gate in gates:
         given = "true" if gates[gate] else "false"

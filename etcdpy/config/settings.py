@@ -1,8 +1,8 @@
 """`Config`, the settings of one member: the value of every flag, and values derived from them.
 
-A `Config` is created by `sources.load` from a command line, an environment or a file, or directly. Values
-that mean "the default" (an empty directory, a zero limit) are replaced by the default, so that the code which
-reads a setting does not need to know them. `validation.check` refuses the combinations that etcd refuses.
+A `Config` is constructed directly, or by `sources.load` from a command line, the environment or a file.
+Placeholder values that mean "use the default" (an empty directory, a zero limit) are replaced by the default,
+so that code reading a setting need not handle them. `validation.check` rejects the same combinations as etcd.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
     from etcdpy.auth import Tokens
 
-# The values that replace zero or an empty text.
+# Defaults that are used when a setting is zero or an empty string.
 DEFAULTS_FOR_ZERO: Mapping[str, float | str] = {
     "auto_compaction_retention": "0",
     "log_format": "json",
@@ -78,8 +78,8 @@ class Config(
 
     Attributes:
         explicit: the names of the flags that were set, from any source.
-        empty_variables: those whose environment variables are empty, and therefore ignored.
-        declined: the flags of the backup that were set to `none`. Their attributes are empty.
+        empty_variables: the flags whose environment variables are set but empty, and therefore ignored.
+        declined: the backup flags that were set to `none`. Their attributes are empty.
     """
 
     explicit: frozenset[str] = frozenset()
@@ -98,7 +98,7 @@ class Config(
                 setattr(self, attribute, default)
         self.raft_read_timeout_s = max(self.raft_read_timeout_s, PEER_TIMEOUT_MIN_S)
         self.raft_write_timeout_s = max(self.raft_write_timeout_s, PEER_TIMEOUT_MIN_S)
-        # etcd also ignores the given value.
+        # Like etcd, ignore the configured value of `--v2-deprecation`.
         self.v2_deprecation = V2_DEPRECATION_DEFAULT
         if self.initial_cluster == INITIAL_CLUSTER_DEFAULT and self.name != NAME_DEFAULT:
             self.initial_cluster = self.default_initial_cluster()
@@ -144,12 +144,12 @@ class Config(
 
     @property
     def client_urls(self) -> tuple[Url, ...]:
-        """The URLs that are advertised to clients, and those that the member listens on."""
+        """The advertised client URLs, followed by the client URLs that the member listens on."""
         return (*self.advertise_client_urls, *self.listen_client_urls)
 
     @property
     def has_console(self) -> bool:
-        """Whether the web console is served. Without `--enable-console`, only this machine gets it."""
+        """Whether the web console is served. Without `--enable-console`, it is served only locally."""
         if self.enable_console or self.is_set("enable-console"):
             return self.enable_console
         urls = self.listen_client_http_urls or self.listen_client_urls
@@ -178,7 +178,7 @@ class Config(
             raise ConfigError(f"error parsing CompactionRetention: {error}", hint=hint) from None
 
     def create_tokens(self) -> Tokens:
-        """Create the provider of auth tokens. Reads the key files of JWT.
+        """Create the auth token provider. For JWT tokens, this reads the key files.
 
         Raises:
             ConfigError: `--auth-token` is invalid.

@@ -1,8 +1,8 @@
 """Creates a `Config` from the command line, environment variables or a config file.
 
-All three sources set the flags in `flags`. If there is a config file, the others are ignored. It is an error
-to set the same flag on the command line and in the environment. There is no logger before the settings are
-known, so log messages are collected as `DeferredLog`.
+All three sources set the flags defined in `flags`. If a config file is given, the other two sources are
+ignored. Setting the same flag on the command line and in the environment is an error. The logger does not
+exist until the settings are loaded, so log messages are collected as `DeferredLog` records.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ COMMAND_FLAGS = (CONFIG_FILE, CHECK_CONFIG, VERSION)
 VERSION_VARIABLE = "ETCD_VERSION"
 PREFIX = "ETCD_"
 DISCOVERY_FLAGS = ("discovery", "discovery-srv", "discovery-srv-name", "discovery-endpoints")
-# In a config file, an empty value or 0 selects the default of these.
+# In a config file, an empty or zero value for one of these flags selects its default.
 EMPTY_IS_DEFAULT = ("cors", "initial-cluster-state", "self-signed-cert-validity")
-# Cluster and member ids are derived from these, so they have to be read exactly as etcd reads them.
+# Cluster and member ids are derived from these flags, so they must be read exactly as etcd reads them.
 TOKEN_FLAGS = ("initial-cluster-token", "discovery-token")
 ENVIRONMENT_FILE_HINT = "save the environment file with LF line ends, and without quotes if Docker reads it"
 
@@ -46,7 +46,7 @@ IGNORED: ValueType[str] = ValueType("", str, str, str, is_bool=True)
 
 
 class UsageError(Exception):
-    """The command line is invalid; the text is that of Go's flag package."""
+    """The command line is invalid. The message matches Go's `flag` package."""
 
     def __init__(self, text: str, hint: str = "") -> None:
         super().__init__(text)
@@ -74,7 +74,7 @@ class ShadowedVariable(ConfigError):
 
 @dataclass(frozen=True, slots=True)
 class DeferredLog:
-    """A log message that is written when there is a logger."""
+    """A log message that is held back until the logger has been created."""
 
     level: Literal["info", "warn"]
     message: str
@@ -87,11 +87,11 @@ def load(
     messages: list[DeferredLog],
     default_host: Callable[[], str | None] = lambda: None,
 ) -> Config:
-    """Create the settings. Their values are valid, but not checked against each other.
+    """Load the settings. Each value is validated on its own; combinations are not checked here.
 
     Args:
-        messages: log messages are appended to it.
-        default_host: returns this machine's address, for advertised URLs that would be `localhost`.
+        messages: the list to which log messages are appended.
+        default_host: returns this machine's address, which replaces `localhost` in advertised URLs.
     """
     values = parse_arguments(arguments)
     if values.pop(VERSION, False):
@@ -119,7 +119,7 @@ def load(
             values["initial-cluster"] = ""
     values = {name: value for name, value in values.items() if value != () or not FLAGS[name].default}
     if "listen-client-urls" in explicit and "advertise-client-urls" not in explicit and not path:
-        # The default URL would be wrong, so validation has to report the missing flag.
+        # The default advertised URL would be wrong. Clear it, so that validation reports the missing flag.
         values["advertise-client-urls"] = ()
     fill_hosts(values, default_host, messages)
     attributes = {FLAGS[name].attribute: value for name, value in values.items()}
@@ -128,7 +128,7 @@ def load(
 
 
 def from_file(path: str, ignored: Sequence[str], messages: list[DeferredLog]) -> dict[str, Any]:
-    """Return the values of a config file by flag name. `ignored` are the flags and variables beside it."""
+    """Return a config file's values by flag name, and warn about the `ignored` flags and variables."""
     from etcdpy.config.file import read_file  # PyYAML is slow to import
 
     found = read_file(path)
@@ -206,12 +206,12 @@ def type_of(name: str) -> ValueType[Any] | None:
 
 
 def is_secret(name: str) -> bool:
-    """Return whether a flag's value must not be shown. It may be a flag of a program that embeds us."""
+    """Return whether a flag's value must be hidden. `name` may be a flag of an embedding program."""
     return FLAGS[name].is_secret if name in FLAGS else looks_secret(name)
 
 
 def hide_secrets(arguments: Sequence[str]) -> list[str]:
-    """Return a command line without passwords."""
+    """Return the command line with its secrets masked."""
     return hide_in_arguments(arguments, is_secret)
 
 
@@ -272,7 +272,7 @@ def from_environment(
 
 
 def variable_text(name: str, environment: Mapping[str, str], messages: list[DeferredLog]) -> str:
-    """Return the value of a flag's variable, without the CR or the quotes of an environment file."""
+    """Return a flag's environment variable, minus any CR or quotes left by an environment file."""
     variable = variable_of(name)
     given = environment.get(variable, "")
     if f"\r{PREFIX}" in given:
@@ -281,7 +281,7 @@ def variable_text(name: str, environment: Mapping[str, str], messages: list[Defe
     if text == given:
         return text
     if os.path.lexists(given) or os.path.lexists(f"{given}.etcd"):
-        text = given  # the member may have its data there
+        text = given  # a path with this exact name exists and may hold the member's data
     elif name in TOKEN_FLAGS or is_secret(name):
         text = given.removesuffix("\r")
     action = "kept" if text == given else "removed"
@@ -291,7 +291,7 @@ def variable_text(name: str, environment: Mapping[str, str], messages: list[Defe
 
 
 def variable_hint(variable: str) -> dict[str, str]:
-    """Return the log field with the remedy for an unused variable, if there is one."""
+    """Return a `hint` log field for an unrecognized variable, or an empty dict."""
     if variable.startswith(BOM):
         return {"hint": "save the environment file as UTF-8 without a byte order mark"}
     meant = closest(variable, map(variable_of, [*FLAGS, CONFIG_FILE]))
@@ -301,7 +301,7 @@ def variable_hint(variable: str) -> dict[str, str]:
 def fill_hosts(
     values: dict[str, Any], default_host: Callable[[], str | None], messages: list[DeferredLog]
 ) -> None:
-    """Advertise this machine's address if it listens on all addresses and would advertise `localhost`."""
+    """Replace the default `localhost` URLs with this machine's address when listening on 0.0.0.0."""
     pairs = (
         ("listen-peer-urls", "initial-advertise-peer-urls", PEER_URL_DEFAULT),
         ("listen-client-urls", "advertise-client-urls", CLIENT_URL_DEFAULT),

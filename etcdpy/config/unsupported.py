@@ -1,7 +1,7 @@
 """Flags and feature gates of etcd that etcdpy does not support.
 
-An unsupported feature gate is accepted and listed in a warning. An unsupported flag that affects security or
-the choice of the cluster must not be ignored: the member refuses to start.
+An unsupported feature gate is accepted with a warning. An unsupported flag that affects security or which
+cluster the member joins must not be ignored, so the member refuses to start.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from etcdpy.config.flags import FLAGS
 from etcdpy.config.settings import Config
 from etcdpy.config.value_types import ConfigError
 
-# Flags that are refused if they do not have their default value, with the reason.
+# Flags that are rejected unless they have their default value, each with the reason.
 REFUSED = {
     "discovery-insecure-skip-tls-verify": "the gRPC library always verifies server certificates",
 }
 
-# Gates whose feature exists, or that have no effect visible to users.
+# Feature gates that are implemented, or that have no user-visible effect.
 GATES_SUPPORTED = frozenset(
     {
         "CompactHashCheck",
@@ -55,7 +55,7 @@ def check_supported(config: Config) -> None:
 
 
 def ineffective_gates(config: Config) -> list[str]:
-    """Return the feature gates that are set but have no effect, for a warning at the start."""
+    """Return the feature gates that are set but have no effect, for a startup warning."""
     return sorted(
         f"--feature-gates={name}={str(on).lower()}"
         for name, on in config.features.items()

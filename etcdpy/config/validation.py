@@ -1,4 +1,4 @@
-"""Checks the settings: errors that prevent the start, in the order of etcd, and warnings.
+"""Validates the settings, reporting fatal errors in the same order as etcd, and collects warnings.
 
 `check_initial_cluster` is separate because it applies only to a member without data. Checks that need the
 network or the disk are not part of this module.
@@ -69,7 +69,7 @@ CIPHER_SUITES = frozenset(
 
 
 class UnsetAdvertiseClientUrls(ConfigError):
-    """The client URLs were changed, but no URLs to advertise are given."""
+    """`--listen-client-urls` is set, but `--advertise-client-urls` is not."""
 
     def __init__(self) -> None:
         super().__init__("--advertise-client-urls is required when --listen-client-urls is set explicitly")
@@ -114,7 +114,7 @@ def check_initial_cluster(config: Config) -> dict[str, tuple[Url, ...]]:
 
 
 def find_warnings(config: Config) -> list[tuple[str, dict[str, object]]]:
-    """Return warnings about valid settings, each with its message and fields."""
+    """Return `(message, log fields)` for each setting that is valid but deserves a warning."""
     found: list[tuple[str, dict[str, object]]] = []
     if not config.listen_client_http_urls:
         found.append((SINGLE_PORT, {}))
@@ -237,7 +237,7 @@ def _check_compaction_mode(config: Config) -> None:
 
 
 def _check_backup(config: Config) -> None:
-    """Check the times. The package `backup` checks the URL and the recipients."""
+    """Check the backup interval and retention. The `backup` package checks the URL and the recipients."""
     if config.backup_interval_s < BACKUP_INTERVAL_MIN_S:
         shown, least = duration_text(config.backup_interval_s), duration_text(BACKUP_INTERVAL_MIN_S)
         raise ConfigError(f"--backup-interval must be at least {least} (set to {shown})")
@@ -254,7 +254,7 @@ def _check_tracing(config: Config) -> None:
     if 0 <= rate <= SAMPLING_RATE_MAX:
         return
     reason = "must be positive" if rate < 0 else f"must be less than {SAMPLING_RATE_MAX}"
-    # The spelling is etcd's.
+    # The typo in this message matches etcd's.
     raise ConfigError(f"distributed tracing configurition is not valid: (tracing sampling rate {reason})")
 
 
@@ -302,7 +302,7 @@ def _check_pair(key_name: str, key: str, cert_name: str, cert: str) -> None:
 
 
 def _check_start(config: Config) -> None:
-    """Check what etcd detects only while it starts."""
+    """Check for the errors that etcd reports during startup instead of during validation."""
     clients = [*config.listen_client_urls, *config.listen_client_http_urls]
     if not config.cert_file and not config.auto_tls:
         for url in clients:
@@ -328,8 +328,8 @@ def _check_start(config: Config) -> None:
             )
     if config.memory_mlock and sys.platform != "linux":
         raise ConfigError("--memory-mlock works only on Linux; remove it")
-    config.create_tokens()  # raises if its options are invalid or its keys cannot be read
-    _ = config.compaction_retention  # raises if it is invalid
+    config.create_tokens()  # raises if the token options are invalid or the keys are unreadable
+    _ = config.compaction_retention  # raises if the retention is invalid
 
 
 def _go_list(texts: Sequence[str]) -> str:

@@ -1,10 +1,10 @@
 """Types of flag values: parsing from a command line and from a config file, and formatting for `--help`.
 
-On the command line, values have the forms of Go's flag package: numbers with a base prefix, durations like
-`1m30s`, several spellings of true and false. In a config file they are typed: durations are integers in
-nanoseconds, lists of URLs are one string. Durations are converted to seconds as `float`; times in
-milliseconds remain integers. The attribute of such a setting ends with the unit (`_s`, `_ms`), the flag does
-not.
+On the command line, values use the syntax of Go's `flag` package: numbers with a base prefix, durations like
+`1m30s`, and several spellings of true and false. In a config file, values are typed: durations are integer
+nanoseconds, and a list of URLs is a single string. Durations are converted to `float` seconds; millisecond
+values remain integers. The attribute name of such a setting ends with the unit (`_s`, `_ms`), but the flag
+name does not.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ URLS_HINT = "write URLs such as http://127.0.0.1:2379 or https://[::1]:2379, wit
 
 
 class ConfigError(ValueError):
-    """Invalid settings; the message is etcd's if etcd has one.
+    """The settings are invalid. The message matches etcd's if etcd has the same error.
 
     Attributes:
-        hint: the remedy, if the message does not imply it.
-        path, line: the place in a config file, as far as it is known.
+        hint: how to fix the error, if that is not obvious from the message.
+        path, line: the location in a config file, if known.
     """
 
     def __init__(self, *args: object, hint: str = "", line: int = 0) -> None:
@@ -52,7 +52,7 @@ class ConfigError(ValueError):
 
 
 class BadValue(ValueError):
-    """An invalid value; the text is that of Go's flag package."""
+    """A flag value is invalid. The message matches Go's `flag` package."""
 
 
 class WrongType(ValueError):
@@ -65,16 +65,16 @@ class WrongType(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class ValueType(Generic[T]):
-    """One type of flag values.
+    """The type of a flag's value: how to parse, load and format it.
 
     Attributes:
-        go_type: etcd's type, for errors in a config file.
+        go_type: etcd's Go type, used in config file errors.
         parse: converts the text of a flag or an environment variable; raises BadValue.
-        load: converts a value of a config file; raises WrongType or BadValue.
+        load: converts a value from a config file; raises WrongType or BadValue.
         format: converts a value to the text in `--help`.
-        unit: suffix of the attribute of such a setting.
+        unit: the suffix of the setting's attribute name, such as `_s`.
         is_bool: whether the flag can be given without a value.
-        hint: the remedy for an invalid value.
+        hint: how to fix an invalid value.
     """
 
     go_type: str
@@ -131,7 +131,7 @@ def load_integer(low: int, high: int) -> Callable[[object], int]:
 
 
 def parse_duration(text: str) -> float:
-    """Return the seconds of a flag's duration. Raises BadValue."""
+    """Parse a Go duration and return it in seconds. Raises BadValue."""
     try:
         return durations.parse_duration(text)
     except ValueError:
@@ -143,7 +143,7 @@ def load_duration(value: object) -> float:
 
 
 def parse_long_duration(text: str) -> float:
-    """Return the seconds of a duration that may begin with days, such as `7d` or `1d12h`."""
+    """Parse a duration that may start with days, such as `7d` or `1d12h`. Return it in seconds."""
     days = re.match(r"([0-9]{1,5})d", text)
     if days is None:
         return parse_duration(text)
@@ -201,7 +201,7 @@ def load_origins(value: object) -> tuple[str, ...]:
 
 
 def choice(*allowed: str) -> ValueType[str]:
-    """Create a type with a fixed set of values. As in etcd, it is not enforced in a config file."""
+    """Create an enumeration type. As in etcd, values from a config file are not checked against it."""
 
     def parse(text: str) -> str:
         if text not in allowed:
@@ -229,7 +229,7 @@ MILLISECONDS = _integer("uint", 0, 2**64 - 1, unit="_ms")
 DURATION: ValueType[float] = ValueType(
     "time.Duration", parse_duration, load_duration, duration_text, unit="_s"
 )
-# Only flags of etcdpy have these two types. A config file has them in the same form as the command line.
+# The next two types are used only by etcdpy's own flags. Config files accept their command-line syntax.
 LONG_DURATION: ValueType[float] = ValueType(
     "duration",
     parse_long_duration,
@@ -258,7 +258,7 @@ URLS: ValueType[tuple[Url, ...]] = ValueType(
 
 
 def parse_join_urls(text: str) -> tuple[Url, ...]:
-    """Parse URLs and refuse credentials in them, which other URLs drop silently."""
+    """Parse `--join` URLs. Credentials are an error here, whereas other URL flags silently drop them."""
     if any("@" in one and not one.strip().startswith("unix") for one in text.split(",")):
         raise BadValue("URLs must not contain credentials; use --join-password-file or ETCD_JOIN_PASSWORD")
     return parse_url_list(text)
@@ -270,7 +270,7 @@ JOIN_URLS: ValueType[tuple[Url, ...]] = ValueType(
 
 
 def path(default: T) -> ValueType[Path | T]:
-    """Create the type of a path, for which an empty text means `default`."""
+    """Create a path type in which an empty string means `default`."""
 
     def parse(text: str) -> Path | T:
         return Path(text) if text else default

@@ -1,4 +1,4 @@
-"""Parses the text of a config file as Go's YAML library does, and finds the lines of its keys."""
+"""Parses a config file as Go's YAML library does, and records the line number of each key."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 UNDECODABLE = "\ufffd"
 SYNTAX_HINT = "write one `key: value` per line with a space after the colon, and align the keys of a block"
-# Patterns of a line with a syntax error, and the remedy. The first match is used.
+# Patterns that match a line with a syntax error, each with a hint. The first match wins.
 LINE_HINTS = (
     (r"^\s*(//|/\*|;|```)", "remove this line, or start a comment with #"),
     (r"^ *\t", "indent with spaces instead of tabs"),
@@ -26,15 +26,16 @@ LINE_HINTS = (
     (r'"[^"]*\\', "put a value with backslashes in single quotes"),
     (r":\s+([*&!%@`]|\[[0-9a-fA-F:]+\]:|.*:(\s|$))", "put the value in quotes"),
 )
-# A password that begins with `*`, `&` or `!` is taken for one of these, and an error would quote it.
+# Matches the name that a YAML error quotes. It may be a password: a value that starts with `*`, `&` or `!` is
+# parsed as an alias, anchor or tag.
 _QUOTED_NAME = re.compile(r"(?:(?<=alias)|(?<=anchor)|(?<=tag)|(?<=handle)) ['\"].*")
 _KEY_OR_COMMENT = re.compile(r"^\s*(#|-|$)|:(\s|$)", re.ASCII)
 
 
 class _Loader(yaml.SafeLoader):
-    """A loader with the types of Go's YAML library.
+    """A YAML loader that resolves scalar types as Go's YAML library does.
 
-    Compared with PyYAML there are no dates and no sexagesimal numbers, `1e3` is a number and `y` is true.
+    Unlike PyYAML's default, it has no dates or sexagesimal numbers, `1e3` is a number, and `y` is true.
     """
 
     bool_values = {**yaml.SafeLoader.bool_values, "y": True, "n": False}  # noqa: RUF012 (as in the base)
@@ -76,11 +77,11 @@ _Loader.add_constructor("tag:yaml.org,2002:value", lambda loader, node: "=")  # 
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """The first YAML document of a file; etcd reads no other.
+    """The first YAML document of a file, which is the only one that etcd reads.
 
     Attributes:
-        lines: the line of each key, by `block/key` in lower case.
-        ignored: parts of the file that have no effect, each with its line and the remedy.
+        lines: the line number of each key, indexed by lower-case `block/key`.
+        ignored: the line number and a hint for each part of the file that has no effect.
     """
 
     content: object = None
@@ -97,11 +98,11 @@ def parse_document(data: bytes) -> Document:
         root = loader.get_node() if loader.check_node() else None
         if root is None:
             return Document()
-        # Before the construction, which adds the keys of `<<` to the nodes.
+        # Collect the keys first, because constructing the document merges `<<` keys into the nodes.
         keys = list(_keys(root, ""))
         document = Document(loader.construct_document(root))
     except (yaml.YAMLError, ValueError, LookupError, AttributeError, RecursionError) as error:
-        # PyYAML raises the general errors for a value that does not fit its tag, such as `!!bool x`.
+        # PyYAML raises built-in exceptions if a value does not match its tag, such as `!!bool x`.
         return _parse_json(text, _syntax_error(error, text))
     for key, line in keys:
         if key in document.lines:
@@ -113,22 +114,22 @@ def parse_document(data: bytes) -> Document:
 
 
 def syntax_hint(line: str) -> str:
-    """Return the remedy for a line that is not a YAML key with its value."""
+    """Return a hint for a line that is not a valid YAML `key: value` pair."""
     return next((hint for pattern, hint in LINE_HINTS if re.search(pattern, line)), SYNTAX_HINT)
 
 
 def _parse_json(text: str, error: ConfigError) -> Document:
-    """Parse JSON that is not valid YAML, for example with escaped surrogate pairs. Else raise `error`."""
+    """Parse JSON that is not valid YAML, such as escaped surrogate pairs. On failure, raise `error`."""
     try:
         content = json.loads(text)
-        json.dumps(content, ensure_ascii=False).encode()  # refuses half of a pair
+        json.dumps(content, ensure_ascii=False).encode()  # rejects a lone surrogate
     except (ValueError, RecursionError):
         raise error from None
     return Document(content)
 
 
 def _keys(node: Any, prefix: str) -> Iterator[tuple[str, int]]:
-    """Yield each key as `block/key` with its line. The keys of a block that is replaced are left out."""
+    """Yield `(block/key, line)` for each key, skipping the children of a block that is redefined later."""
     if not isinstance(node, yaml.MappingNode) or prefix.count("/") > 2:
         return
     pairs = [(key, value) for key, value in node.value if isinstance(key, yaml.ScalarNode)]
@@ -140,7 +141,7 @@ def _keys(node: Any, prefix: str) -> Iterator[tuple[str, int]]:
 
 
 def _second_document(loader: Any, text: str) -> int:
-    """Return the line in which content after the first document begins, 0 if there is none."""
+    """Return the line on which a second non-empty document starts, or 0 if there is none."""
     try:
         while loader.check_node():
             node = loader.get_node()
@@ -163,7 +164,7 @@ def _syntax_error(error: Exception, text: str) -> ConfigError:
     problem = getattr(error, "problem", None) or getattr(error, "reason", None) or type(error).__name__
     problem = _QUOTED_NAME.sub("", problem)
     start = getattr(error, "context_mark", None)
-    # A missing colon is noticed only in the next line.
+    # The parser reports a missing colon on the following line, so use the line of the key.
     if start is not None and "expected ':'" in problem:
         line = start.line + 1
     lines = ["", *text.split("\n")]
