@@ -1,8 +1,8 @@
 """Starts a local cluster of real processes, for tests and as a command: `python -m etcdpy.testing.cluster`.
 
-A `Cluster` has a directory and a range of ports. `start` launches all members at once, because an initial
-member waits for the others before it serves. `kill` and `start_member` simulate the failure of a machine. The
-command runs a cluster in the foreground, prints its endpoints and shows the log of a member that ends.
+A `Cluster` has a directory and a range of ports. `start` launches all members at once, because each initial
+member waits for its peers before it serves. `kill` and `start_member` simulate the failure of a machine. The
+command runs a cluster in the foreground, prints its endpoints, and shows the log of any member that exits.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 class MemberFailed(Exception):
-    """A member did not start, or has ended; the text ends with its last log lines."""
+    """A member failed to start or has exited. The message ends with the member's last log lines."""
 
 
 class NoLeaderFound(Exception):
@@ -51,7 +51,7 @@ class NoLeaderFound(Exception):
 
 @dataclass
 class ClusterMember:
-    """One member: its name, its ports, and its process while it runs."""
+    """One cluster member: its name, its ports, and its process if it is running."""
 
     name: str
     directory: Path
@@ -60,26 +60,26 @@ class ClusterMember:
     process: subprocess.Popen[bytes] | StartedProcess | None = field(default=None, repr=False)
     host: str = "127.0.0.1"
     command_prefix: tuple[str, ...] = ()
-    """Put before the member's command, for example to run it in a network namespace."""
+    """Prepended to the member's command, for example to run it in a network namespace."""
     peer_scheme: str = "http"
     peer_host: str = ""
-    """Where other members reach this one, if that is not `host`."""
+    """The address at which peers reach this member, if it differs from `host`."""
     working_directory: Path | None = None
-    """Where the member's command runs, if not in the current directory."""
+    """The working directory of the member's process; defaults to the current directory."""
 
     @property
     def endpoint(self) -> str:
-        """`host:port` for clients."""
+        """The client address, as `host:port`."""
         return f"{self.host}:{self.client_port}"
 
     @property
     def url(self) -> str:
-        """The URL for clients."""
+        """The member's client URL."""
         return f"http://{self.endpoint}"
 
     @property
     def peer_url(self) -> str:
-        """The URL for other members."""
+        """The member's peer URL."""
         return f"{self.peer_scheme}://{self.peer_host or self.host}:{self.peer_port}"
 
     @property
@@ -89,7 +89,7 @@ class ClusterMember:
 
     @property
     def is_running(self) -> bool:
-        """Whether the process runs."""
+        """Whether the member's process is running."""
         return self.process is not None and self.process.poll() is None
 
     def log_tail(self, lines: int = 30) -> str:
@@ -100,16 +100,16 @@ class ClusterMember:
 
 
 class Cluster:
-    """Members on this machine. As a context manager, it starts them and kills them at the end.
+    """A cluster of local processes. As a context manager, it starts the members and kills them on exit.
 
     Args:
-        directory: for the data and logs of all members.
+        directory: holds the data and logs of all members.
         size: the number of members.
         flags: additional flags for every member.
         command: the server program.
         base_port: the first port; 0 for any free ports.
-        ports: exactly these ports, two for each member.
-        starter: forks the members, instead of running `command`.
+        ports: explicit ports to use, two per member.
+        starter: if given, forks the members instead of running `command`.
     """
 
     def __init__(
@@ -145,13 +145,13 @@ class Cluster:
         return {"ETCDCTL_API": "3", "ETCDCTL_ENDPOINTS": ",".join(self.endpoints)}
 
     def client(self, **settings: Any) -> Client:
-        """Return a client of all members; `settings` are those of `etcdpy.client.Client`."""
+        """Return a client for all members. `settings` are passed to `etcdpy.client.Client`."""
         from etcdpy.client import Client
 
         return Client(self.endpoints, **settings)
 
     def async_client(self, **settings: Any) -> AsyncClient:
-        """Return an asyncio client of all members."""
+        """Return an asyncio client for all members."""
         from etcdpy.client import AsyncClient
 
         return AsyncClient(self.endpoints, **settings)
@@ -197,7 +197,7 @@ class Cluster:
         """Wait until a member serves clients.
 
         Raises:
-            MemberFailed: it has ended, or does not serve in time.
+            MemberFailed: the member has exited, or is not ready before the timeout.
         """
         deadline = time.monotonic() + READY_SECONDS_MAX
         while time.monotonic() < deadline:
@@ -225,7 +225,7 @@ class Cluster:
             member.process.send_signal(signal.SIGSTOP)
 
     def resume(self, member: ClusterMember) -> None:
-        """Continue a frozen member with SIGCONT."""
+        """Resume a paused member with SIGCONT."""
         if member.process is not None:
             member.process.send_signal(signal.SIGCONT)
 
@@ -237,7 +237,7 @@ class Cluster:
         """
         deadline = time.monotonic() + LEADER_SECONDS_MAX
         while time.monotonic() < deadline:
-            # A former leader that has not noticed its successor yet has a lower term.
+            # Pick the highest term: a deposed leader may still report itself as leader in an older term.
             terms = {_term_led(member): member for member in self.members if member.is_running}
             if newest := max(terms, default=0):
                 return terms[newest]
@@ -262,7 +262,7 @@ class Cluster:
             raise MemberFailed(f"{member.name} ignored {which.name}:\n{member.log_tail()}") from None
 
     def stop(self) -> None:
-        """Kill all members that still run."""
+        """Kill all members that are still running."""
         for member in self.members:
             self.kill(member)
 
@@ -289,7 +289,7 @@ class Cluster:
 
 
 def _term_led(member: ClusterMember) -> int:
-    """Return the term in which the member leads; 0 if it does not lead or does not respond."""
+    """Return the member's term if it is the leader; 0 if it is not, or if it does not respond."""
     request = urllib.request.Request(f"{member.url}/v3/maintenance/status", data=b"{}", method="POST")
     try:
         with _HTTP.open(request, timeout=1) as response:
@@ -301,7 +301,7 @@ def _term_led(member: ClusterMember) -> int:
 
 
 def _environment() -> dict[str, str]:
-    """Return our environment without variables that a member would read as flags or for systemd."""
+    """Return our environment without the `ETCD_*` variables and systemd's `NOTIFY_SOCKET`."""
     return {
         name: value
         for name, value in os.environ.items()
@@ -336,7 +336,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _watch_members(cluster: Cluster) -> int:
-    """Wait for a signal or until a member ends unexpectedly, and return the exit code."""
+    """Wait until a signal arrives or a member exits unexpectedly, and return the exit code."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         while True:

@@ -1,9 +1,10 @@
-"""Implementations of the deprecated names that need more than a new name. `etcdpy.deprecated` lists them.
+"""Implementations of the deprecated names that are more than simple aliases. `etcdpy.deprecated` lists them.
 
-The functions and properties become members of the classes, so they use private attributes.
+These functions and properties are attached to the original classes, so they use private attributes.
 
-The first release connected the machine itself to each `Network`, and its programs reach a namespace at its
-address. A network gets this connection when a program uses one of the old names with it.
+The first release connected the host machine to every `Network`, and programs written for it connect directly
+to a namespace's address. A network now gets this connection only when a program uses a deprecated name with
+it.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 MACHINE_NUMBER: Final = 254
 _numbers: Final = itertools.count(1)
 
-# Members.
+# Deprecated names of `ClusterMember`.
 
 
 def init_member(
@@ -42,7 +43,7 @@ def init_member(
     peer_scheme: str = "http",
     **fields: Any,
 ) -> None:
-    """Create a member with `place`. `dataclasses.replace` also passes the newer `fields`."""
+    """Initialize a member from the old `place` argument. `dataclasses.replace` also passes newer `fields`."""
     arguments = (name, directory, client_port, peer_port, process, host)
     type(self).__init__(self, *arguments, peer_scheme=peer_scheme, **fields)
     _set_place(self, place)
@@ -55,7 +56,7 @@ def _set_place(self: ClusterMember, command: tuple[str, ...]) -> None:
 
 member_place: Final = property(lambda self: self.command_prefix, _set_place)
 
-# Firewalls.
+# Deprecated names of the `firewall` package.
 
 
 def checked(chain: str) -> str:
@@ -67,7 +68,7 @@ def is_available() -> bool:
 
 
 def parse_rule(line: str) -> CountedRule:
-    """Parse a listed rule. Its text does not contain the counters."""
+    """Parse a listed rule, and strip the counters from its `text`."""
     return replace(rule.parse_rule(line), text=re.sub(r"^\[\d+:\d+\] | -c \d+ \d+", "", line, count=1))
 
 
@@ -84,37 +85,37 @@ def init_partition(self: Partition, parties: Iterable[NetworkHost], name: str = 
 
 
 def isolate(self: Partition, alone: NetworkHost, others: Iterable[NetworkHost]) -> None:
-    """Cut one host from these others only."""
+    """Cut the links between the host `alone` and each host in `others`."""
     for other in others:
         if other != alone:
             self.cut(alone, other)
 
 
 def heal(self: Partition, one: NetworkHost, other: NetworkHost, *, loss: float = 1.0) -> None:
-    """Undo only the cut with this loss. Raises DoesNotExist."""
+    """Undo only the cut between two hosts that has the given `loss`. Raises DoesNotExist."""
     for receiver, link in self._links(one, other, one_way=False):
         fault = replace(link, loss=loss)
         receiver.firewall.delete(self.chain, fault)
         self._faults.remove(fault)
 
 
-# Namespaces.
+# Deprecated names of the `namespaces` module.
 
 
 def run(*command: str) -> None:
-    """Run a command in the machine's own network. Raises NetworkError."""
+    """Run a command in the host machine's network namespace. Raises NetworkError."""
     done = subprocess.run(command, capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX, check=False)
     if done.returncode != 0:
         raise NetworkError(f"{' '.join(command)}: {done.stderr.strip()}")
 
 
 def init_namespace(self: Namespace, name: str, address: str) -> None:
-    """Describe a namespace that `ip netns` has created."""
+    """Wrap an existing namespace that was created with `ip netns`."""
     vars(self).update(_name=name, address=address, port=0, command=("ip", "netns", "exec", name))
 
 
 def _name(self: Namespace) -> str:
-    """Return the name for `ip netns`, which is given at the first call."""
+    """Return the namespace's `ip netns` name, assigning one on first use."""
     if "_name" not in vars(self):
         name, network = _new_name(), _connect_network_of(self.command)
         if network is None:
@@ -135,7 +136,7 @@ namespace_party: Final = property(_party)
 
 
 def init_network(self: Network, subnet: str = "10.83.7") -> None:
-    """Create a network whose addresses start with these three numbers."""
+    """Create a network whose IPv4 addresses start with the three octets in `subnet`."""
     Network.__init__(self)
     self._prefix = f"{subnet}."
     self._on_open = _connect_machine
@@ -155,7 +156,7 @@ network_places: Final = property(_places)
 
 
 def _connect_network_of(command: Sequence[str]) -> Network | None:
-    """Connect the machine to the network in which a command prefix runs programs, and return it."""
+    """Find the open network that a command prefix enters, connect the host machine to it, and return it."""
     for network in list(Network._open):
         if any(tuple(command[: len(one.command)]) == one.command for one in network.namespaces):
             _connect_machine(network)
@@ -164,7 +165,7 @@ def _connect_network_of(command: Sequence[str]) -> Network | None:
 
 
 def _connect_machine(network: Network) -> None:
-    """Give the machine an interface in an open network, unless it has one."""
+    """Give the host machine an interface in an open network, unless it already has one."""
     if "_interface" in vars(network):
         return
     name, switch = _new_name(), network._switch
@@ -177,10 +178,10 @@ def _connect_machine(network: Network) -> None:
 
 
 def _new_name() -> str:
-    """Return a name that is unique on the machine and fits the 15 bytes of an interface's name."""
+    """Return a name that is unique on this machine and fits the 15-byte limit for interface names."""
     return f"ep{os.getpid()}-{next(_numbers)}"
 
 
 def _remove(kind: str, name: str) -> None:
-    """Remove a link or a name. It is no error if the program has removed it."""
+    """Delete a link or a namespace name, ignoring the error if it no longer exists."""
     subprocess.run(["ip", kind, "del", name], capture_output=True, timeout=COMMAND_SECONDS_MAX, check=False)

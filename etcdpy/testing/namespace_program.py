@@ -1,8 +1,8 @@
-"""The program of a `Namespace`: keeps the namespace open, and forwards connections into it.
+"""The helper process of `Namespace`, which keeps the namespace alive and forwards connections into it.
 
-It receives a listener of the machine's own network. Until its standard input is closed, it connects each
-client with the same address in the namespace. It is started by its path, without the package, so it imports
-only Python's own modules.
+The process inherits a listening socket from the host's network. Until its standard input is closed, it
+proxies each connection to the same address inside the namespace. This file runs as a standalone script, so it
+imports only the standard library.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ BUFFER_BYTES = 65_536
 
 
 def serve(listener: socket.socket) -> None:
-    """Accept clients, each in a thread."""
+    """Accept connections and forward each one in its own thread."""
     while True:
         client, _ = listener.accept()
         threading.Thread(target=forward, args=(client, listener.getsockname()), daemon=True).start()
 
 
 def forward(client: socket.socket, address: tuple[str, int]) -> None:
-    """Connect a client with the server, until one of them closes the connection."""
+    """Proxy between a client and the server at `address` until either side closes the connection."""
     with client:
         try:
             server = socket.create_connection(address)
@@ -37,7 +37,7 @@ def forward(client: socket.socket, address: tuple[str, int]) -> None:
 
 
 def copy(source: socket.socket, target: socket.socket) -> None:
-    """Copy all bytes until one side has ended, and then end both."""
+    """Copy bytes until EOF or an error, then shut down both sockets."""
     with contextlib.suppress(OSError):
         while data := source.recv(BUFFER_BYTES):
             target.sendall(data)

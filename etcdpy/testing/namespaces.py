@@ -1,11 +1,12 @@
-"""Linux network namespaces, which give members on one machine networks of their own. Needs root.
+"""Linux network namespaces, which give each member on a machine its own network stack. Requires root.
 
-A `Network` is a switch with any number of `Namespace`s. A program runs in a namespace if the namespace's
-`command` is put before its own. It sees only the namespace's network, and has a firewall of its own.
-`Network.place` moves the members of a cluster into namespaces; clients on this machine reach them as before.
+A `Network` is a virtual switch that connects any number of `Namespace`s. To run a program in a namespace,
+prefix its command line with the namespace's `command`. The program then sees only that network and has its
+own firewall. `Network.place` moves the members of a cluster into namespaces; local clients can still reach
+them at the same addresses.
 
-The machine's own network is never changed, and several processes can have networks at the same time. The
-kernel removes a namespace when no process runs in it any more.
+The host's network is never changed, and several processes can use networks at the same time. The kernel
+removes a namespace when its last process exits.
 """
 
 from __future__ import annotations
@@ -31,20 +32,20 @@ SWITCH: Final = "switch"
 
 
 class NetworkError(Exception):
-    """A command has failed; the text is its error message."""
+    """A network setup command failed. The exception's text is the command's error message."""
 
 
 class Namespace:
     """A network namespace, which exists until `close`. Raises NetworkError if it cannot be created.
 
     Args:
-        address: the address that it gets in a `Network`, IPv4 or IPv6.
-        port: connections to this port of 127.0.0.1 are forwarded to the same port in the namespace. 0 is any
-            free one.
+        address: the namespace's IPv4 or IPv6 address in a `Network`.
+        port: connections to this port on 127.0.0.1 are forwarded to the same port in the namespace. 0 selects
+            a free port.
 
     Attributes:
         port: the forwarded port.
-        command: put before a command to run it in this namespace.
+        command: a prefix that runs a command in this namespace.
     """
 
     def __init__(self, address: str = "", port: int = 0) -> None:
@@ -67,7 +68,7 @@ class Namespace:
 
     @property
     def firewall(self) -> Firewall:
-        """The firewall of this namespace, for the protocol of its address."""
+        """The firewall of this namespace, for IPv4 or IPv6 depending on its address."""
         return Firewall(command=(*self.command, "ip6tables" if ":" in self.address else "iptables"))
 
     @property
@@ -88,27 +89,27 @@ class Namespace:
             raise NetworkError(f"{' '.join(command)}: {done.stderr.strip()}")
 
     def connect(self, switch: Namespace, name: str, prefix_length: int) -> None:
-        """Connect this namespace with the bridge in another one."""
+        """Connect this namespace to the bridge in the `switch` namespace."""
         peer = ("peer", "name", "eth0", "netns", str(self._process.pid))
         switch.run("ip", "link", "add", name, "type", "veth", *peer)
         switch.run("ip", "link", "set", name, "master", SWITCH, "up")
-        # Without `nodad`, an IPv6 address could be used only after a second.
+        # `nodad` skips duplicate address detection, which would make an IPv6 address unusable for a second.
         self.run("ip", "addr", "add", f"{self.address}/{prefix_length}", "dev", "eth0", "nodad")
         self.run("ip", "link", "set", "eth0", "up")
 
     def close(self) -> None:
-        """Leave the namespace. The kernel removes it when no other process runs in it."""
+        """Stop the helper process. The kernel removes the namespace once no other process uses it."""
         self._process.communicate(timeout=COMMAND_SECONDS_MAX)
 
 
 class Network:
-    """A switch with namespaces. A context manager that removes everything at the end.
+    """A virtual switch that connects namespaces. Leaving the `with` block removes them all.
 
     Args:
         ipv6: whether the namespaces have IPv6 addresses instead of IPv4 addresses.
     """
 
-    # For `etcdpy.testing.deprecated`: all open networks, and a further step of opening.
+    # Used by `etcdpy.testing.deprecated`: the set of open networks, and a hook that runs on opening.
     _open: ClassVar[set[Network]] = set()
     _on_open: Callable[[Network], None] | None = None
 
@@ -136,7 +137,7 @@ class Network:
         self.namespaces.clear()
 
     def add(self, port: int = 0) -> Namespace:
-        """Add a namespace, to which connections to this port of 127.0.0.1 are forwarded."""
+        """Add a namespace, and forward connections to `port` on 127.0.0.1 into it."""
         number = len(self.namespaces) + 1
         namespace = self._new_namespace(f"{self._prefix}{number}", port)
         namespace.connect(self._switch, f"port{number}", self._prefix_length)
@@ -144,7 +145,7 @@ class Network:
         return namespace
 
     def place(self, members: Iterable[ClusterMember]) -> dict[str, NetworkHost]:
-        """Let each member run in its own namespace from its next start. Return the hosts by member name."""
+        """Assign each member its own namespace, effective at its next start. Return the hosts by name."""
         hosts = {}
         for member in members:
             namespace = self.add(member.client_port)

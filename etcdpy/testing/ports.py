@@ -1,8 +1,8 @@
-"""Ports for servers that start later.
+"""Reserves ports for servers that start later.
 
-The system can give a port that was free a moment ago to another process: to a connection, to a listener at
-port 0, or to another test that looks for free ports. So these ports are outside the range from which the
-system selects, and each one is reserved.
+A port that was free a moment ago can be taken by an outgoing connection, by a listener on port 0, or by
+another test that is searching for free ports. This module therefore picks ports outside the ephemeral range
+and reserves each one.
 """
 
 from __future__ import annotations
@@ -15,21 +15,21 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-# Linux selects from 32768 to 60999, other systems from 49152 on.
+# Below the ephemeral port range, which is 32768 to 60999 on Linux and starts at 49152 elsewhere.
 PORTS = range(10000, 30000)
 
 
 def free_ports(count: int) -> list[int]:
-    """Return different ports that no process uses, and reserve them for a minute."""
+    """Return `count` distinct unused ports, and reserve them for a minute."""
     return [_reserved_port() for _ in range(count)]
 
 
 @contextlib.contextmanager
 def keep_reserved(ports: Sequence[int]) -> Iterator[Sequence[int]]:
-    """Keep ports from `free_ports` reserved until the block ends, also while their server is stopped.
+    """Keep ports from `free_ports` reserved for the whole block, even while their server is stopped.
 
-    `free_ports` skips a port that is bound. A server can still listen there: on Linux with SO_REUSEADDR, on
-    other systems with SO_REUSEPORT.
+    The ports stay bound, so `free_ports` skips them. A server can still listen on them, with SO_REUSEADDR on
+    Linux and with SO_REUSEPORT on other systems.
     """
     with contextlib.ExitStack() as stack:
         for port in ports:
@@ -41,10 +41,10 @@ def keep_reserved(ports: Sequence[int]) -> Iterator[Sequence[int]]:
 
 
 def _reserved_port() -> int:
-    """Return a port with a closed connection.
+    """Return a free port, reserved by leaving a closed connection on it in the TIME_WAIT state.
 
-    Until that has expired, only sockets with SO_REUSEADDR can listen there. Servers set this option. The
-    search for a free port does not, so it finds no reserved port.
+    Until TIME_WAIT expires, only sockets with SO_REUSEADDR can bind to the port. Servers set this option. The
+    search for a free port does not, so it skips reserved ports.
     """
     while True:
         port = random.choice(PORTS)

@@ -1,7 +1,7 @@
 """pytest fixtures for projects that use etcd: `etcd`, `etcd_client`, `etcd_cluster`, `etcd_servers`.
 
-pytest loads this module in every run of every project where the package is installed, so it imports only
-pytest. Everything else is imported when a test uses a fixture. See `docs/program/fixtures.md`.
+Once the package is installed, pytest loads this module on every run, so it imports only pytest. Everything
+else is imported when a test uses a fixture. See `docs/program/fixtures.md`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 MARKER = "etcd"
 CLUSTER_SIZE = 3
 LOG_LINES_SHOWN = 20
-# The clusters of each test. Not in its `stash`, which pytest 6 lacks.
+# The clusters that each test uses. They are not kept in `item.stash`, because pytest 6 lacks it.
 _clusters: WeakKeyDictionary[pytest.Item, list[Cluster]] = WeakKeyDictionary()
 
 
@@ -57,7 +57,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 @pytest.fixture(scope="session")
 def etcd_servers(pytestconfig: pytest.Config) -> Iterator[Servers]:
-    """Starts servers for your own fixtures: `with etcd_servers.single() as etcd`, `.cluster(5)`."""
+    """A server factory for your own fixtures: `with etcd_servers.single() as etcd`, or `.cluster(5)`."""
     from etcdpy.testing.servers import Servers
 
     with Servers(shlex.split(pytestconfig.getoption("--etcd-command"))) as servers:
@@ -82,7 +82,7 @@ def etcd_client(etcd: Etcd) -> Iterator[Client]:
 
 @pytest.fixture
 def etcd_cluster(request: pytest.FixtureRequest, etcd_servers: Servers) -> Iterator[Cluster]:
-    """Three members for this test: `.leader()`, `.kill(member)`, `.start_member(member)` and more.
+    """A three-member cluster for this test: `.leader()`, `.kill(member)`, `.start_member(member)` and more.
 
     `@pytest.mark.etcd(size=5)` changes the number of members.
     """
@@ -93,7 +93,7 @@ def etcd_cluster(request: pytest.FixtureRequest, etcd_servers: Servers) -> Itera
 
 
 def _marker_settings(request: pytest.FixtureRequest) -> tuple[list[str], int]:
-    """Return the flags of all markers of the test, the nearest last so that it wins, and the nearest size."""
+    """Return the flags and the cluster size from the test's `etcd` markers. The closest marker wins."""
     marks = list(request.node.iter_markers(MARKER))
     flags = [flag for mark in reversed(marks) for flag in mark.args]
     return flags, next((mark.kwargs["size"] for mark in marks if "size" in mark.kwargs), CLUSTER_SIZE)

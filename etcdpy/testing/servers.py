@@ -1,10 +1,10 @@
 """Temporary servers for the pytest fixtures: runs a `Cluster` of one or more members in a new directory.
 
-`Servers` is the basis of the fixtures in `etcdpy.testing.pytest_plugin`, and also works without pytest. It
-provides the directory, the ports and the flags for a `Cluster`. A new server costs a tenth of a second
-(`etcdpy.testing.starter`), so servers are never emptied and reused: each starts at revision 1, without
-leases, users or alarms of an earlier test. Ports stay reserved while a server is stopped. Directories are
-removed with their servers.
+`Servers` implements the fixtures in `etcdpy.testing.pytest_plugin`, and also works without pytest. It
+provides the directory, the ports and the flags for a `Cluster`. Starting a server takes about 0.1 s (see
+`etcdpy.testing.starter`), so servers are never reused: each starts at revision 1, with no leases, users or
+alarms from an earlier test. Ports stay reserved while a server is stopped. Directories are removed together
+with their servers.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ if TYPE_CHECKING:
 __all__ = ["Cluster", "ClusterMember", "Etcd", "MemberFailed", "NoLeaderFound", "Servers"]
 
 HOST: Final = "127.0.0.1"
-# Half of etcd's defaults. A tenth would cause elections on a busy machine; the defaults would make tests wait
-# for leases and elections.
+# Half of etcd's default timeouts. A tenth would cause spurious elections on a busy machine, and the defaults
+# would slow down tests that wait for leases or elections.
 TIMES: Final = ("--heartbeat-interval=50", "--election-timeout=500")
-# Without fsync, only a crash of the machine loses data, not a killed process.
+# Skipping fsync loses data only if the machine crashes, not if the process is killed.
 OWN_FLAGS: Final = ("--unsafe-no-fsync", "--socket-reuse-port")
 
 
@@ -37,8 +37,8 @@ class Etcd:
     """A single server: the only member of a `Cluster`.
 
     Attributes:
-        host, port: where clients connect.
-        data_dir: its data directory; a test can read it while the server is stopped.
+        host, port: the client address.
+        data_dir: the server's data directory, which a test can read while the server is stopped.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -50,12 +50,12 @@ class Etcd:
 
     @property
     def endpoint(self) -> str:
-        """`host:port`."""
+        """The client address, as `host:port`."""
         return self._member.endpoint
 
     @property
     def url(self) -> str:
-        """`http://host:port`."""
+        """The client URL, as `http://host:port`."""
         return self._member.url
 
     @property
@@ -65,16 +65,16 @@ class Etcd:
 
     @property
     def log(self) -> str:
-        """The complete log."""
+        """The server's complete log."""
         return self._member.log_tail(lines=0)
 
     @property
     def is_running(self) -> bool:
-        """Whether the process runs."""
+        """Whether the server's process is running."""
         return self._member.is_running
 
     def client(self, **settings: Any) -> Client:
-        """Return a client, to be closed by the caller; `settings` are those of `etcdpy.client.Client`."""
+        """Return a client, which the caller must close. `settings` go to `etcdpy.client.Client`."""
         return self._cluster.client(**settings)
 
     def async_client(self, **settings: Any) -> AsyncClient:
@@ -82,11 +82,11 @@ class Etcd:
         return self._cluster.async_client(**settings)
 
     def start(self) -> None:
-        """Start the server again, with the same port and data, until it serves. Raises MemberFailed."""
+        """Start the server on the same port and data, and wait until it is ready. Raises MemberFailed."""
         self._cluster.start_member(self._member)
 
     def stop(self) -> None:
-        """Stop the server with SIGTERM. Raises MemberFailed if it does not end."""
+        """Stop the server with SIGTERM. Raises MemberFailed if it does not exit."""
         self._cluster.stop_member(self._member)
 
     def kill(self) -> None:
@@ -103,12 +103,12 @@ class Etcd:
         self._cluster.pause(self._member)
 
     def resume(self) -> None:
-        """Continue a frozen server."""
+        """Resume a paused server."""
         self._cluster.resume(self._member)
 
 
 class Servers:
-    """Starts single servers and clusters. A context manager that stops all remaining ones at the end.
+    """Starts single servers and clusters. Leaving the `with` block stops any that are still running.
 
     Args:
         command: another server program, such as Go's `etcd`; etcdpy by default.

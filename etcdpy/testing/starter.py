@@ -1,9 +1,10 @@
 """Starts members in a tenth of a second: a helper process imports the server once and forks for each member.
 
-Most of a member's start time is spent on imports. A `Starter` controls the helper process with one line of
-JSON per command: fork a member, send a signal, wait for its end. Every member is a process of its own and can
-be killed like any other. No member outlives its starter: the helper kills them when its standard input is
-closed, even if the writing process was killed, and the kernel kills them when the helper dies.
+Most of a member's startup time is spent on imports. A `Starter` controls the helper process with one line of
+JSON per command: fork a member, send it a signal, or wait for it to exit. Every member is a separate process
+and can be killed like any other. No member outlives its starter: the helper kills all members when its
+standard input is closed, even if the parent process was killed, and the kernel kills them when the helper
+dies.
 
 This works only on Linux (`can_fork`); elsewhere `Cluster` starts each member as a new program.
 """
@@ -37,7 +38,7 @@ STOP_SECONDS_MAX: Final = 10.0
 WAIT_SECONDS_MAX: Final = 0.05
 _PR_SET_PDEATHSIG: Final = 1
 _EXIT_UNCAUGHT: Final = 1
-# The helper's program. It passes in `cli.main`, because this package must not import `etcdpy.cli`.
+# The helper's source code. It injects `cli.main`, because this package must not import `etcdpy.cli`.
 _BOOT: Final = """
 import gc, sys
 gc.disable()  # until a member begins to run
@@ -49,7 +50,7 @@ Helper(cli.main).run()
 
 
 class StarterFailed(Exception):
-    """The helper process has ended; the text is its standard error."""
+    """The helper process has exited. The message is its standard error output."""
 
 
 def can_fork() -> bool:
@@ -72,19 +73,19 @@ class StartedProcess:
         return self.returncode
 
     def wait(self, timeout: float) -> int:
-        """Wait for the end and return the exit code. Raises subprocess.TimeoutExpired."""
+        """Wait for the process to exit and return its exit code. Raises subprocess.TimeoutExpired."""
         deadline = time.monotonic() + timeout
         while self.returncode is None:
             left = deadline - time.monotonic()
             if left <= 0:
                 raise subprocess.TimeoutExpired(f"member {self.pid}", timeout)
-            # In short waits, so that commands of other threads are not blocked.
+            # Wait in short intervals, so that commands from other threads are not blocked.
             self.returncode = self._starter.send(do="wait", pid=self.pid, seconds=min(left, WAIT_SECONDS_MAX))
         return self.returncode
 
     def send_signal(self, which: signal.Signals) -> None:
-        """Send a signal; nothing happens if the process has ended."""
-        if self.returncode is None:  # otherwise another member may have the id by now
+        """Send a signal, unless the process has already exited."""
+        if self.returncode is None:  # after the exit, the pid may belong to another member
             self._starter.send(do="signal", pid=self.pid, signal=int(which))
 
     def kill(self) -> None:
@@ -93,18 +94,18 @@ class StartedProcess:
 
 
 class Starter:
-    """Starts members. A context manager that kills all remaining ones at the end. Thread-safe."""
+    """Starts members by forking. Thread-safe. Leaving the `with` block kills all remaining members."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 - closed by `close`
         self._helper = subprocess.Popen(
-            # Not `-m`, because the current directory could contain modules of any name.
+            # Avoid `-m`, which would let modules in the current directory shadow ours.
             [sys.executable, "-P", "-c", _BOOT, str(Path(etcdpy.__file__).parent.parent)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._errors,
-            # Ctrl-C must reach only the tests, which still need their members while they clean up.
+            # Use a separate process group, so that members survive Ctrl-C while the tests clean up.
             process_group=0,
         )
 
@@ -126,7 +127,7 @@ class Starter:
         return StartedProcess(self, pid)
 
     def adopt(self, directory: Path) -> None:
-        """Remove this directory when the helper ends, even if the tests are killed."""
+        """Make the helper delete this directory when it exits, even if the tests are killed."""
         self.send(do="adopt", directory=str(directory))
 
     def send(self, **order: object) -> Any:
@@ -167,7 +168,7 @@ class Starter:
 
 
 class Helper:
-    """The helper process: executes commands until its input ends. It has one thread, so it can fork safely.
+    """The helper process, which executes commands until EOF. It is single-threaded, so forking is safe.
 
     Args:
         program: runs a member with its arguments and returns the exit code.
@@ -222,7 +223,7 @@ class Helper:
         if not pid:
             self._run_member(order)
         self._running.add(pid)
-        self._codes.pop(pid, None)  # that of an earlier member with the same id
+        self._codes.pop(pid, None)  # forget the exit code of an earlier member with this pid
         return pid
 
     def _run_member(self, order: dict[str, Any]) -> NoReturn:
@@ -264,7 +265,7 @@ class Helper:
             signal.sigtimedwait({signal.SIGCHLD}, left)
 
     def _reap(self, pid: int) -> None:
-        """Take the exit code if the member has ended. Only then can the system use its id again."""
+        """Collect the exit code if the member has exited. Until then, its pid cannot be reused."""
         if pid in self._running:
             ended, status = os.waitpid(pid, os.WNOHANG)
             if ended:

@@ -1,10 +1,10 @@
-"""iptables from Python, and network faults between the members of a cluster. Needs root.
+"""A Python interface to iptables, and network fault injection between cluster members. Requires root.
 
-A `Firewall` changes one table: its chains and their `Rule`s. A `Partition` separates hosts with such rules,
-in one direction or in both, and loses or delays their packets.
+A `Firewall` manages one table: its chains and their `Rule`s. A `Partition` uses such rules to drop or delay
+packets between hosts, in one direction or in both.
 
-Members on one machine share an address, so a firewall cannot distinguish them. `etcdpy.testing.namespaces`
-gives each its own network. See `docs/program/network-faults.md`.
+Members on the same machine share an address, so a firewall cannot distinguish them.
+`etcdpy.testing.namespaces` gives each member its own network namespace. See `docs/program/network-faults.md`.
 """
 
 from etcdpy.deprecated import add_aliases

@@ -1,4 +1,4 @@
-"""Delays packets, also where the kernel has no `netem`."""
+"""Delays packets, even on kernels without `netem`."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ STOP_SECONDS_MAX: Final = 10.0
 
 
 class PacketDelay:
-    """A process that delays the packets of one queue. Rules with the target NFQUEUE put packets into it.
+    """A process that delays the packets in one netfilter queue, which rules with the NFQUEUE target feed.
 
     Args:
         seconds: the delay.
-        prefix: put before the command, to run it in another network namespace.
+        prefix: prepended to the process's command, to run it in another network namespace.
 
     Attributes:
-        queue: the number of the queue.
+        queue: the queue number.
     """
 
     def __init__(self, seconds: float, prefix: tuple[str, ...] = ()) -> None:
@@ -39,5 +39,5 @@ class PacketDelay:
         self.queue = int(line)
 
     def close(self) -> None:
-        """End the process. The kernel drops the packets that it still holds."""
+        """Stop the process. The kernel drops any packets that are still queued."""
         self._process.communicate(timeout=STOP_SECONDS_MAX)

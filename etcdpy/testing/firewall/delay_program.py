@@ -1,8 +1,7 @@
-"""The program of a `PacketDelay`: accepts the packets of one queue some time after their arrival.
+"""The helper process of `PacketDelay`, which accepts each packet in a netfilter queue after a delay.
 
-The kernel holds the packets and sends only their identifiers, over a netlink socket. Large packets cost no
-more than small ones. The program is started by its path, without the package, so it imports only Python's own
-modules.
+The kernel holds the packets and sends only their ids over a netlink socket, so large packets cost no more
+than small ones. This file runs as a standalone script, so it imports only the standard library.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from typing import Final
 QUEUE_PACKETS_MAX: Final = 10_000
 MESSAGE_BYTES_MAX: Final = 65_536
 
-# linux/netlink.h and linux/netfilter/nfnetlink_queue.h
+# Constants from linux/netlink.h and linux/netfilter/nfnetlink_queue.h.
 _NETLINK_NETFILTER: Final = 12
 _SOL_NETLINK, _NO_BUFFER_ERRORS = 270, 5
 _REQUEST, _ACKNOWLEDGE = 1, 4
@@ -34,12 +33,12 @@ _ACCEPT: Final = 1
 
 
 class PacketQueue:
-    """A queue of the kernel in this network namespace, with a number that no other process uses."""
+    """A netfilter queue in the current network namespace, bound to the first unused queue number."""
 
     def __init__(self) -> None:
         self.socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
         self.socket.bind((0, 0))
-        # If the socket's buffer is full, the kernel drops packets. This is no error.
+        # The kernel drops packets when the socket buffer is full. Do not report that as an error.
         self.socket.setsockopt(_SOL_NETLINK, _NO_BUFFER_ERRORS, 1)
         self.number = next(number for number in range(2**16) if self._bind(number))
         self._configure(self.number, _attribute(_CONTENT, _NO_CONTENT))
@@ -47,7 +46,7 @@ class PacketQueue:
         self._configure(self.number, _attribute(_FLAG_MASK, _UNDIVIDED) + _attribute(_FLAGS, _UNDIVIDED))
 
     def receive(self) -> bytes:
-        """Return the identifier of the next packet, or nothing for another message."""
+        """Read one netlink message. Return the packet's id, or empty bytes if it is not a packet."""
         message = self.socket.recv(MESSAGE_BYTES_MAX)
         size, kind = struct.unpack_from("=IH", message)
         offset = 20
@@ -59,11 +58,11 @@ class PacketQueue:
         return b""
 
     def accept(self, packet: bytes) -> None:
-        """Let a packet pass."""
+        """Let a queued packet continue to its destination."""
         self._send(_VERDICT, self.number, _attribute(_VERDICT_HEADER, struct.pack(">I", _ACCEPT) + packet))
 
     def _bind(self, number: int) -> bool:
-        """Take a queue, and return whether it was free."""
+        """Try to bind to a queue number. Return False if it is in use."""
         try:
             self._configure(number, _attribute(_COMMAND, _BIND))
         except PermissionError:

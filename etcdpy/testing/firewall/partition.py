@@ -27,18 +27,18 @@ class NetworkHost:
 
 
 class Partition:
-    """Separates hosts, and makes their links lossy or slow. A context manager, which ends all faults.
+    """Partitions hosts, or makes their links lossy or slow. Leaving the `with` block removes all faults.
 
-    The receiver of a packet drops or delays it, in a separate chain that INPUT jumps to. All methods apply to
-    both directions; with `one_way`, only to packets from the first host to the second.
+    Packets are dropped or delayed at the receiver, in a separate chain that INPUT jumps to. Methods affect
+    both directions by default; with `one_way`, they affect only packets from the first host to the second.
     """
 
     def __init__(self, hosts: Iterable[NetworkHost], name: str = "") -> None:
         self.chain = checked(name or f"etcdpy-{os.getpid()}-{next(_numbers)}")
         self._hosts = list(hosts)
         self._firewalls = list(dict.fromkeys(host.firewall for host in self._hosts))
-        # IPv6 finds the hosts of a network with ICMP messages, which must pass. Otherwise a cut in one
-        # direction would be a cut in both.
+        # Exempt ICMPv6, which IPv6 needs for neighbor discovery. Otherwise a one-way cut would block both
+        # directions.
         self._jump = Rule(target=self.chain, options=("!", "--protocol", "ipv6-icmp"))
         self._faults: list[Rule] = []
         self._delays: dict[tuple[Firewall, float], PacketDelay] = {}
@@ -57,9 +57,9 @@ class Partition:
             delay.close()
 
     def cut(self, one: NetworkHost, other: NetworkHost, *, loss: float = 1.0, one_way: bool = False) -> None:
-        """Drop all packets between two hosts, or the share `loss` of them."""
+        """Drop all packets between two hosts, or only the fraction `loss` of them."""
         for receiver, rule in self._links(one, other, one_way):
-            # Before the delays: a delayed packet passes no further rule.
+            # Insert the drop rule before any delay rule, because a delayed packet skips later rules.
             self._faults.append(replace(rule, loss=loss))
             receiver.firewall.insert(self.chain, self._faults[-1])
 
@@ -74,7 +74,7 @@ class Partition:
             receiver.firewall.append(self.chain, self._faults[-1])
 
     def isolate(self, alone: NetworkHost) -> None:
-        """Cut one host from all others."""
+        """Cut the links between one host and all other hosts."""
         for other in self._hosts:
             if other != alone:
                 self.cut(alone, other)
@@ -100,7 +100,7 @@ class Partition:
 
     @staticmethod
     def _links(one: NetworkHost, other: NetworkHost, one_way: bool) -> list[tuple[NetworkHost, Rule]]:
-        """Return each receiver with a rule for its packets."""
+        """Return `(receiver, rule)` for each direction; the rule matches packets in that direction."""
         links = [(one, other)] if one_way else [(one, other), (other, one)]
         return [
             (receiver, Rule(source=sender.address, destination=receiver.address))

@@ -1,4 +1,4 @@
-"""Runs iptables: what its version supports, how it waits for other processes, and what its errors mean."""
+"""Runs iptables: detects the features of its version, handles locking and classifies its errors."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ if TYPE_CHECKING:
 
 COMMAND_SECONDS_MAX: Final = 30.0
 WAIT_SECONDS: Final = 10
-# iptables itself locks this file from 1.4.20 on.
+# The lock file that iptables 1.4.20 and later use. For older versions, we lock it ourselves.
 PROGRAM_LOCK: Final = "/run/xtables.lock"
-# One for each network, so it needs no file of our own.
+# A lock file that exists once per network namespace, so we need not create our own.
 NETWORK_LOCK: Final = "/proc/self/ns/net"
 
 
 class FirewallError(Exception):
-    """iptables has failed; the text is its error message."""
+    """iptables failed. The exception's text is the iptables error message."""
 
 
 class FirewallUnavailable(FirewallError):
-    """iptables is not installed, or this process may not use it."""
+    """iptables is not installed, or this process lacks permission to use it."""
 
 
 class DoesNotExist(FirewallError):
@@ -35,14 +35,14 @@ class DoesNotExist(FirewallError):
 
 
 class AlreadyExists(FirewallError):
-    """There is a chain with this name."""
+    """A chain with this name already exists."""
 
 
-# The exit codes do not distinguish these errors. The messages are never translated.
+# Errors are classified by message, because the exit codes are ambiguous and iptables is not localized.
 _ERRORS: Final = (
     (FirewallUnavailable, "Permission denied|Operation not permitted", "needs root (CAP_NET_ADMIN): "),
     (FirewallUnavailable, "failed to execute|exec of", "cannot be started: "),
-    # 1.8.9 calls a missing chain incompatible when it should list it.
+    # iptables 1.8.9 reports "is incompatible" when asked to list a missing chain.
     (DoesNotExist, "matching rule exist|No chain/|does not exist|is incompatible|load target", ""),
     (AlreadyExists, "Chain already exists", ""),
 )
@@ -53,9 +53,9 @@ class Program:
     """An installed iptables or ip6tables.
 
     Attributes:
-        command: the program, and what runs it in another network namespace.
-        version: three numbers.
-        mode: `nf_tables` or `legacy`. The kernel applies the rules of both.
+        command: the program, optionally after a prefix that runs it in another network namespace.
+        version: the major, minor and patch version.
+        mode: `nf_tables` or `legacy`. The kernel applies the rules of both modes.
     """
 
     command: tuple[str, ...]
@@ -64,14 +64,14 @@ class Program:
 
     @property
     def has_check(self) -> bool:
-        """Whether its option `--check` finds a rule in a chain, and no other one."""
-        # Before 1.8.10, ip6tables also finds rules that differ in their ports or in other matches.
+        """Whether this version has a `--check` option that matches rules exactly."""
+        # Before 1.8.10, legacy `ip6tables --check` ignores differences in ports and other matches.
         is_wrong = self.mode == "legacy" and "ip6tables" in self.command[-1] and self.version < (1, 8, 10)
         return self.version >= (1, 4, 11) and not is_wrong
 
     @property
     def has_wait(self) -> bool:
-        """Whether it can wait until other processes have finished their changes (`--wait`)."""
+        """Whether this version has `--wait`, which waits for other processes to finish their changes."""
         return self.version >= (1, 4, 20)
 
     @property
@@ -80,11 +80,11 @@ class Program:
         return self.version >= (1, 6, 2)
 
     def run(self, *arguments: str) -> str:
-        """Change or list rules, and return the output."""
+        """Run iptables with these arguments and return its output."""
         if not self.has_wait:
             with locked(PROGRAM_LOCK):
                 return execute(*self.command, *arguments)
-        # Earlier versions wait without a limit.
+        # Before 1.6.0, `--wait` takes no timeout.
         seconds = [str(WAIT_SECONDS)] if self.version >= (1, 6, 0) else []
         return execute(*self.command, "--wait", *seconds, *arguments)
 
@@ -93,7 +93,7 @@ class Program:
         return execute(*self._companion("save"), "--counters", "--table", table)
 
     def restore(self, table: str, text: str) -> None:
-        """Replace a table in one step."""
+        """Replace a table atomically."""
         command = (*self._companion("restore"), "--counters", "--table", table)
         if self.version >= (1, 6, 2):
             execute(*command, "--wait", str(WAIT_SECONDS), text=text)
@@ -107,7 +107,7 @@ class Program:
 
 @cache
 def find_program(command: tuple[str, ...]) -> Program:
-    """Return what the program of a command supports. Raises FirewallUnavailable."""
+    """Detect the version and mode of the iptables that `command` runs. Raises FirewallUnavailable."""
     text = execute(*command, "--version")
     match = re.search(r"v(\d+)\.(\d+)\.(\d+)(?: \((\w+)\))?", text)
     if match is None:
@@ -116,7 +116,7 @@ def find_program(command: tuple[str, ...]) -> Program:
 
 
 def execute(*command: str, text: str = "") -> str:
-    """Run a command with this input and return its output. Raises FirewallError."""
+    """Run a command with `text` as its standard input and return its output. Raises FirewallError."""
     try:
         done = subprocess.run(
             command, input=text, capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX, check=False
@@ -136,7 +136,7 @@ def execute(*command: str, text: str = "") -> str:
 
 @contextlib.contextmanager
 def locked(path: str) -> Iterator[None]:
-    """Hold an exclusive lock on a file. Other threads and processes that lock it wait."""
+    """Hold an exclusive lock on a file, excluding both other threads and other processes."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)

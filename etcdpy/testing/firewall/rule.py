@@ -1,4 +1,4 @@
-"""Rules of a firewall: as arguments of iptables, and parsed from its lists."""
+"""Firewall rules: converts them to iptables arguments and parses them from iptables listings."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-# Chains, interfaces, protocols and tables. iptables must not read a name as an option.
+# Valid names of chains, interfaces, protocols and tables. A name must not look like an option to iptables.
 _NAME: Final = re.compile(r"\w[\w.:+@-]*", re.ASCII)
 _WORD: Final = re.compile(r'"((?:[^"\\]|\\.)*)"|(\S+)')
 _FIELDS: Final = {
@@ -21,14 +21,14 @@ _FIELDS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """The packets that a rule matches, and its target. Empty fields match everything.
+    """A firewall rule: the packets that it matches, and its target. Empty fields match everything.
 
     Attributes:
-        target: `ACCEPT`, `DROP`, another target, or a chain. Empty if the rule only counts.
+        target: `ACCEPT`, `DROP`, another target, or a chain. Empty if the rule only counts packets.
         source, destination: an address, or a network such as `10.0.0.0/8`.
-        loss: match only this share of the packets, at random.
-        options: further conditions in iptables' words, such as `("--match", "mark", "--mark", "1")`. A listed
-            rule has its ports, loss and comment here.
+        loss: match only this fraction of the packets, chosen at random.
+        options: additional iptables match arguments, such as `("--match", "mark", "--mark", "1")`. In a
+            parsed rule, the ports, loss and comment also appear here.
         target_options: options of the target, such as `("--reject-with", "tcp-reset")`.
     """
 
@@ -76,7 +76,7 @@ class Rule:
 
 @dataclass(frozen=True, slots=True)
 class CountedRule:
-    """A listed rule: the packets and bytes it has matched, its fields, and iptables' own text."""
+    """A rule as listed by iptables: its packet and byte counters, its parsed fields and the original line."""
 
     packets: int
     bytes: int
@@ -85,7 +85,7 @@ class CountedRule:
 
 
 def checked(name: str) -> str:
-    """Return the name of a chain, an interface, a protocol or a table if it is valid."""
+    """Validate and return the name of a chain, interface, protocol or table. Raises ValueError."""
     if _NAME.fullmatch(name) is None:
         raise ValueError(f"{name!r} is not a valid name")
     return name
@@ -107,7 +107,7 @@ def parse_rule(line: str) -> CountedRule:
             fields["target"] = words.pop(0)
             break
         else:
-            # The next word is no field if it is a comment, or negated.
+            # The word after `!` or `--comment` is not a field option, even if it looks like one.
             options += [word, words.pop(0)] if word in ("!", "--comment") else [word]
     rule = Rule(**fields, options=tuple(options), target_options=tuple(words))  # type: ignore[arg-type]
     return CountedRule(counters[0], counters[1], rule, line)

@@ -20,21 +20,21 @@ from etcdpy.testing.firewall.rule import CountedRule, Rule, checked, parse_rule
 
 @dataclass(frozen=True, slots=True)
 class Firewall:
-    """One table for IPv4 or IPv6. Equal objects change the same table.
+    """One iptables or ip6tables table. Objects that compare equal refer to the same table.
 
     Several threads and processes can change a table at the same time. All methods raise FirewallError, or
     ValueError if an argument is not valid.
 
     Args:
         table: `filter`, `nat`, `mangle`, `raw` or `security`.
-        command: `iptables` or `ip6tables`, after the command that runs it in another network namespace.
+        command: `iptables` or `ip6tables`, optionally after a prefix that enters another network namespace.
     """
 
     table: str = "filter"
     command: tuple[str, ...] = ("iptables",)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "command", tuple(self.command))  # a list could not be hashed
+        object.__setattr__(self, "command", tuple(self.command))  # a list would be unhashable
 
     @property
     def program(self) -> Program:
@@ -42,7 +42,7 @@ class Firewall:
         return find_program(self.command)
 
     def is_available(self) -> bool:
-        """Return whether iptables is installed and this process may use it."""
+        """Return whether iptables is installed and this process has permission to use it."""
         try:
             self.chains()
         except FirewallError:
@@ -61,14 +61,14 @@ class Firewall:
         self._run("--new-chain", checked(chain))
 
     def clear_chain(self, chain: str) -> None:
-        """Delete all rules of a chain, or create it."""
+        """Delete all rules of a chain, creating the chain if it does not exist."""
         try:
             self.new_chain(chain)
         except AlreadyExists:
             self.flush(chain)
 
     def rename_chain(self, chain: str, name: str) -> None:
-        """Give a chain another name. Rules that use the chain still do."""
+        """Rename a chain. Rules that jump to the chain follow the rename."""
         self._run("--rename-chain", checked(chain), checked(name))
 
     def flush(self, chain: str) -> None:
@@ -80,7 +80,7 @@ class Firewall:
         self._run("--delete-chain", checked(chain))
 
     def clear_and_delete_chain(self, chain: str) -> None:
-        """Delete a chain and its rules, if it exists. No other rule may use it."""
+        """Delete a chain and its rules, if it exists. No rule in another chain may refer to it."""
         try:
             self.flush(chain)
             self.delete_chain(chain)
@@ -88,7 +88,7 @@ class Firewall:
             pass
 
     def policy(self, chain: str) -> str:
-        """Return what happens to packets that no rule of a built-in chain has decided on."""
+        """Return the policy of a built-in chain: the target for packets that no rule decides."""
         words = self._run("--list-rules", checked(chain)).split()
         if words[0] != "-P":
             raise FirewallError(f"{chain} is not a built-in chain")
@@ -116,11 +116,11 @@ class Firewall:
         return True
 
     def append(self, chain: str, rule: Rule) -> None:
-        """Add a rule at the end."""
+        """Append a rule to a chain."""
         self._run("--append", checked(chain), *rule.arguments())
 
     def append_once(self, chain: str, rule: Rule) -> None:
-        """Add a rule at the end, unless the chain has it."""
+        """Append a rule to a chain, unless the chain already contains it."""
         with locked(NETWORK_LOCK):
             if not self.exists(chain, rule):
                 self.append(chain, rule)
@@ -130,7 +130,7 @@ class Firewall:
         self._run("--insert", checked(chain), str(int(position)), *rule.arguments())
 
     def insert_once(self, chain: str, rule: Rule, position: int = 1) -> None:
-        """Insert a rule at this position, unless the chain has it anywhere."""
+        """Insert a rule at this position, unless the chain already contains it."""
         with locked(NETWORK_LOCK):
             if not self.exists(chain, rule):
                 self.insert(chain, rule, position)
@@ -140,7 +140,7 @@ class Firewall:
         self._run("--replace", checked(chain), str(int(position)), *rule.arguments())
 
     def delete(self, chain: str, rule: Rule) -> None:
-        """Delete a rule; if there are several equal ones, only the first. Raises DoesNotExist."""
+        """Delete the first rule in a chain that equals `rule`. Raises DoesNotExist."""
         self._run("--delete", checked(chain), *rule.arguments())
 
     def delete_if_exists(self, chain: str, rule: Rule) -> None:
@@ -154,7 +154,7 @@ class Firewall:
         """Delete the rule at this position, counted from 1."""
         self._run("--delete", checked(chain), str(int(position)))
 
-    # The whole table.
+    # Operations on the whole table.
 
     def flush_all(self) -> None:
         """Delete all rules of all chains."""
@@ -169,9 +169,9 @@ class Firewall:
         return self.program.save(checked(self.table))
 
     def restore(self, text: str) -> None:
-        """Replace everything in the table with what `save` has returned, in one step.
+        """Atomically replace the table's contents with the output of `save`.
 
-        ip6tables 1.8.9 sets the counters to 0 in the mode nf_tables.
+        In nf_tables mode, ip6tables 1.8.9 resets the counters to 0.
         """
         self.program.restore(checked(self.table), text)
 
@@ -179,9 +179,10 @@ class Firewall:
         return self.program.run("--table", checked(self.table), *arguments)
 
     def _is_listed(self, chain: str, rule: Rule) -> bool:
-        """Return whether a chain has a rule, for versions without `--check`.
+        """Return whether a chain has a rule, for versions without a reliable `--check`.
 
-        The rule is listed in a temporary chain, and compared with those of the chain.
+        The rule is added to a temporary chain to obtain its listed form, which is then compared with the
+        chain's listing.
         """
         listed = [one.rule for one in self.rules(chain)]
         temporary = f"check-{os.getpid()}-{threading.get_native_id()}"

@@ -1,7 +1,7 @@
-"""Simulated backend in memory, with the interface of `etcdpy.backend.Backend`. A crash loses unflushed data.
+"""An in-memory backend with the interface of `etcdpy.backend.Backend`. A crash loses unflushed data.
 
-`Database` is the data on disk. A `MemoryBackend` works on its own copy and writes batches back, each together
-with the consistent index: completely, or not at all.
+`Database` represents the data on disk. A `MemoryBackend` works on its own copy and writes each batch back
+atomically, together with the consistent index.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
 
     Row = tuple[bytes, bytes]
     Change = tuple[int, bytes, bytes | None]
-    # The rows of all buckets, their keys in order, the changes that are not flushed, and the digest.
+    # A backend's state: the rows of each bucket, their sorted keys, the unflushed changes, and the digest.
     _View = tuple[list[dict[bytes, bytes]], list[list[bytes]], list[Change], int]
 
-# Buckets whose rows depend only on the applied entries. Those of META, INDEX, LINKS and COUNTS also
-# depend on the progress of this member's compaction.
+# Buckets whose rows depend only on the applied entries. The rows of META, INDEX, LINKS and COUNTS also depend
+# on the progress of this member's compaction.
 _REPLICATED = frozenset(Bucket) - {
     Bucket.META,
     Bucket.INDEX,
@@ -39,14 +39,14 @@ _REPLICATED = frozenset(Bucket) - {
     Bucket.COUNTS,
     Bucket.IDENTITY,
 }
-# In these buckets, a removal is the effect of an entry, not of a compaction.
+# Buckets whose deletions count towards the digest, because entries cause them and compaction does not.
 _REMOVALS_COUNT = _REPLICATED - {Bucket.KEY}
 _KEY = Bucket.KEY.value
 _POSITIONS = {CONSISTENT_INDEX: "index", TERM: "term"}
 
 
 class Database:
-    """The data on disk: every bucket, its Raft position, and a digest of all writes."""
+    """The simulated data on disk: all buckets, the applied index and term, and a digest of all writes."""
 
     def __init__(self) -> None:
         self.buckets: list[dict[bytes, bytes]] = [{} for _ in Bucket]
@@ -56,7 +56,7 @@ class Database:
         self.live_bytes = self.peak_bytes = 0
 
     def copy(self) -> Database:
-        """Return a snapshot."""
+        """Return an independent copy of the database."""
         other = Database()
         other.buckets = [dict(bucket) for bucket in self.buckets]
         other.index, other.term, other.digest = self.index, self.term, self.digest
@@ -76,7 +76,7 @@ class Database:
                 yield key, value
 
     def apply(self, changes: list[Change]) -> None:
-        """Write one batch."""
+        """Apply a batch of changes."""
         for bucket, key, value in changes:
             if bucket == _KEY:
                 self.live_bytes += _counted(key, value) - _counted(key, self.buckets[bucket].get(key))
@@ -98,16 +98,16 @@ class RecordWatcher(Protocol):
 
 
 class MemoryBackend:
-    """Buckets over a `Database`.
+    """An in-memory working copy of a `Database`, flushed to it in batches.
 
     Args:
-        database: the data that was flushed before.
-        submit: runs the commit of a batch later, unless the power fails before.
+        database: the previously flushed data.
+        submit: schedules the write of a batch, which is lost if the power fails first.
         on_record: called with every record of the KEY bucket.
-        batch_interval_s: pause between flushes.
+        batch_interval_s: the time between flushes.
 
     Attributes:
-        touched_rows: counts the rows that are scanned and the records that are written.
+        touched_rows: the number of rows scanned plus the number of records written.
     """
 
     growth_bytes = 0
@@ -115,7 +115,7 @@ class MemoryBackend:
     failure: BackendError | None = None
     path = Path("/member/snap/db")
     pending_operations = open_operations = 0
-    # Constant, because every read sees all data.
+    # Never incremented, because reads see all data whether or not it has been flushed.
     flushed_batches = 0
 
     def __init__(
@@ -238,20 +238,20 @@ class MemoryBackend:
     # Batches.
 
     def explain(self, error: Exception) -> None:
-        """Return None: an error in memory never comes from the database."""
+        """Return None, because an in-memory database cannot be the cause of an error."""
 
     def stop_writing(self) -> None:
-        """Do nothing: a simulated member that fails ends the simulation."""
+        """Do nothing, because the simulation ends when a member fails."""
 
     def abandon(self) -> None:
         """Do nothing: there is no file to close."""
 
     def retire(self) -> None:
-        """End all flushes and defragmentations with an error, because another database is used now."""
+        """Fail all pending flushes and defragmentations, because another database replaced this one."""
         self.failure = BackendClosed("the database was replaced")
 
     def defragment(self, done: Done) -> None:
-        """Free the space of removed records, and call `done`, after the time of one batch."""
+        """Reclaim the space of deleted records and call `done`. This takes as long as a flush."""
 
         def end() -> None:
             self._defragmentations -= 1
@@ -277,10 +277,10 @@ class MemoryBackend:
     size_in_use_bytes = defragmented_bytes = live_bytes
 
     def keep_free(self, size_bytes: int) -> None:
-        """Do nothing: a defragmentation makes no copy."""
+        """Do nothing, because a simulated defragmentation needs no space for a copy."""
 
     def keep_spare(self) -> None:
-        """Do nothing: a flush never fails."""
+        """Do nothing, because a simulated flush never runs out of space."""
 
     def set_consistent(self, index: int, term: int) -> None:
         self.consistent_index = index

@@ -1,7 +1,7 @@
-"""Continuous backup in a simulation: each member runs the archiver, on a store that has faults of its own.
+"""Continuous backup in a simulation: each member runs the archiver against an unreliable object store.
 
-Requests to the store fail, arrive although they time out, or hang. At the end, each archived entry must be
-the committed one, and a replay of the archive must give the state of the cluster.
+Requests to the store can fail, take effect despite a timeout, or hang. At the end of a run, every archived
+entry must equal the committed entry, and replaying the archive must reproduce the cluster's state.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ SMALL_LIMITS = Limits(
     segment_bytes=2000, memory_bytes_max=5000, log_bytes_min=0, check_s=5.0, read_requests_max=4
 )
 HANGING_S_MAX = 5.0
-# Has room for all writes, but not for holding files of the write-ahead log.
+# A volume with enough free space for all writes, but not for retaining extra WAL segments.
 _SMALL_VOLUME = Volume(1, 2 << 30, 3 << 29)
-# The buckets that a replay must give exactly. Compactions are compared through the keys that they leave.
+# The buckets that a replay must reproduce exactly. Compactions are verified through the remaining keys.
 _COMPARED = (Bucket.KEY, Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES, Bucket.ALARM)
 
 
@@ -75,10 +75,11 @@ class SimBackups:
     """The archive of one simulation, and the archivers of its members.
 
     Attributes:
-        store: shows the files. Each member reaches them through its entry in `stores`, by member id.
-        failing, arriving, hanging: the shares of requests that fail, that fail after they have had their
-            effect, and of jobs that take seconds.
-        archivers: those of the latest processes, by member id.
+        store: fault-free access to the archive's files. Members use the views in `stores`, keyed by id.
+        failing: the fraction of requests that fail without taking effect.
+        arriving: the fraction of requests that take effect and then fail.
+        hanging: the fraction of jobs that take several seconds.
+        archivers: the archiver of each member's most recent process, by member id.
     """
 
     def __init__(self, world: World, seed: int) -> None:
@@ -90,7 +91,7 @@ class SimBackups:
         self.limits = Limits()
         self.releases: dict[int, str] = {}
         self.failing = self.arriving = self.hanging = 0.0
-        self._outages: tuple[float, ...] = ()  # the shares of members that cannot reach the store
+        self._outages: tuple[float, ...] = ()  # choices for the fraction of members cut off from the store
         self._has_room = True
         world.on_start = self._attach
 
@@ -110,7 +111,7 @@ class SimBackups:
 
     @property
     def is_calm(self) -> bool:
-        """Whether all members know that everything is archived."""
+        """Whether every member reports that it has nothing left to archive."""
         return all(not self.archivers[member_id].unarchived_age_s for member_id in self._world.machines)
 
     def check(self) -> None:
@@ -134,7 +135,7 @@ class SimBackups:
             events["backup: restore"] += 1
 
     def check_files(self, timeline: TimelineCatalog) -> None:
-        """Compare the entries and marks of a timeline with those that the members have applied."""
+        """Check a timeline's entries and timestamp markers against what the members applied."""
         committed, revision_at = self._world.raft_checker.committed, self._world.store_checker.revision_at
         marks = [base.mark for base in timeline.bases]
         for first_index in timeline.segments:
@@ -178,7 +179,7 @@ class SimBackups:
         return self._rng.random() * (HANGING_S_MAX if self._rng.random() < self.hanging else 0.02)
 
     def _change_outage(self, _: object) -> None:
-        """Let the store be unreachable for no member, for some or for all."""
+        """Make the store unreachable for none, some or all members, and schedule the next change."""
         if self._outages:
             share = self._rng.choice(self._outages)
             for store in self.stores.values():
@@ -187,13 +188,13 @@ class SimBackups:
 
 
 def restores(timeline: TimelineCatalog, state: State) -> bool:
-    """Return whether the newest state of a timeline equals that of a member. Raises BackupError."""
+    """Return whether replaying a timeline to its end reproduces a member's state. Raises BackupError."""
     with replayed(timeline, Moment()) as replay:
         return _contents(replay.state) == _contents(state)
 
 
 class _Worker:
-    """`Worker` whose jobs take time before and after their effect."""
+    """A `Worker` that adds a random delay before each job and before its callback."""
 
     def __init__(self, process: Process, delay_s: Callable[[], float]) -> None:
         self._loop = process.platform.loop

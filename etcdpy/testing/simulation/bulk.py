@@ -17,23 +17,24 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.simulation.machine import Process, World
 
-# The rows of one step in runs with this client. Its keys are more than any turn may touch.
+# Rows per step in runs that use this client. `KEYS` exceeds the number of rows that one turn may touch.
 ROWS_MAX = 6
 KEYS = 72
 START, END = b"b/", b"b0"
-# Share of the actions that write. The others check the members.
+# Fraction of actions that write. The remaining actions only check the members.
 WRITES = 0.08
-# Share of the actions that start a read in steps.
+# Fraction of actions that start a multi-step read.
 READS = 0.2
 LEASE_TTL_S = 2
-# Share of the writes that come with as many leases as keys. Nothing renews them.
+# Fraction of writes that also grant `KEYS` extra leases, which are never renewed.
 MANY_LEASES = 0.1
 
 
 class BulkClient(Operator):
-    """Writes many keys at once, and removes them by a range delete, a Txn or the end of their lease.
+    """Writes many keys at once, and deletes them with a range delete, a Txn or the end of their lease.
 
-    It also checks that no member shows a part of such a change, and counts the faults in the middle of one.
+    It also checks that no member exposes a partially applied change, and counts the reads made while a large
+    entry is being applied.
     """
 
     def __init__(self, world: World, choose_process: Callable[[], Process | None]) -> None:
@@ -54,7 +55,7 @@ class BulkClient(Operator):
             (self._remove if has_keys else self._write)(process)
 
     def _read(self, process: Process) -> None:
-        """Read the keys in steps, and check that nothing between the steps changes the result."""
+        """Read the keys in steps, and check that concurrent changes do not affect the result."""
         rng, store = self._rng, process.member.state.store
         revision = max(store.revision - rng.choice((0, 0, 3, 30)), store.compact_revision, 1)
         request = pb.RangeRequest(key=START, range_end=END, revision=revision, limit=rng.choice((0, 2, 20)))

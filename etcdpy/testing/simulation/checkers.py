@@ -1,18 +1,18 @@
 """Invariants of the Raft log and of the stores, checked during a simulation.
 
-The first five are those of figure 3 of the Raft paper and their requirements. Each is checked where it could
-first be violated, so that the report contains the event that caused it:
+The first five come from figure 3 of the Raft paper and its prerequisites. Each invariant is checked at the
+earliest point where it could be violated, so that the report contains the event that caused the violation:
 
-- election safety and one vote per term: when a vote is sent, and when a member leads;
-- log matching: when an entry is first returned to be saved;
+- election safety and one vote per term: when a vote is sent, and when a member becomes leader;
+- log matching: when Raft first returns an entry to be saved;
 - leader completeness: when a member becomes leader;
-- state machine safety: when an entry is returned to be applied; by then a quorum must have it on disk;
+- state machine safety: when Raft returns an entry to be applied; by then a quorum must have it on disk;
 - synced data survives a crash: when a member restarts;
-- no request is in the log twice, whatever its effect: when its second copy is returned to be applied;
-- a read index covers all that was committed when it was requested: when it is returned.
+- no request is in the log twice, even if harmless: when Raft returns the second copy to be applied;
+- a read index covers every entry committed before the request: when Raft returns the read index.
 
-The others concern the stores: each revision has the same records on all members, and two members at the same
-applied index have written the same.
+Two more invariants concern the stores: each revision has the same records on all members, and members at the
+same applied index have made the same writes.
 """
 
 from __future__ import annotations
@@ -31,12 +31,13 @@ if TYPE_CHECKING:
     from etcdpy.testing.simulation.backend import Database
 
 
-# The number of committed changes that a leader may not have applied yet, plus one.
+# A quorum may come from any of this many latest configurations, because a leader can have up to two committed
+# configuration changes that it has not applied yet.
 CONFIGURATIONS = 3
 
 
 class Violation(Exception):
-    """An invariant was violated; the text says which one and by which member."""
+    """An invariant was violated. The message names the invariant and the member."""
 
 
 class DurableLog:
@@ -48,7 +49,7 @@ class DurableLog:
         self.vote = 0
 
     def save(self, entries: Sequence[Entry], hard_state: HardState | None) -> None:
-        """Record a synced save."""
+        """Record that these entries and the hard state have been synced to disk."""
         if entries:
             del self.terms[entries[0].index :]
             self.terms += [entry.term for entry in entries]
@@ -70,14 +71,14 @@ class RaftChecker:
             durable.save(founding, None)
         self.leader_by_term: dict[int, int] = {}
         self.committed: list[Entry | None] = [None, *founding]
-        # The voters from each index on; the newest last.
+        # The configuration history as `(first index, voters)`, oldest first.
         self._configurations = [(len(founding), frozenset(ids))]
         self._votes: dict[tuple[int, int], int] = {}
         self._entries: dict[tuple[int, int], tuple[Entry, int | None]] = {}
         self._requests: set[bytes] = set()
         self._history_id = 0
         self._read_floors: dict[bytes, int] = {}
-        # An upper bound of the term in which each entry was committed.
+        # For each committed entry, an upper bound on the term in which it was committed.
         self._commit_terms = [0] * len(self.committed)
 
     def sent(self, message: Message) -> None:
@@ -94,11 +95,11 @@ class RaftChecker:
             raise Violation(f"{voter:x} votes for {candidate:x} in term {term}, after {known:x}")
 
     def read_requested(self, context: bytes) -> None:
-        """Record that a member asks raft for a read index."""
+        """Record the commit index at the time when a member requests a read index."""
         self._read_floors[context] = len(self.committed) - 1
 
     def ready(self, node: RawNode, ready: Ready) -> None:
-        """Check what a member is about to save, to apply and to read."""
+        """Check the entries to save, the entries to apply and the read indexes in a `Ready`."""
         for read in ready.read_states:
             if read.index < (floor := self._read_floors[read.context]):
                 raise Violation(f"{node.id:x} gets read index {read.index}, requested after {floor}")
@@ -135,7 +136,8 @@ class RaftChecker:
         ):
             names = [f"{id_:x}" for id_ in holders]
             raise Violation(f"{node.id:x} applies {entry}, which only {names} have on disk")
-        # The data contains the id of the request. Logins are repeated on purpose.
+        # The entry's data includes the request id, so equal data means a duplicate. Authenticate requests are
+        # repeated on purpose.
         if entry.data and entry.data in self._requests and kind_of(entry.data) != "authenticate":
             raise Violation(f"{node.id:x} applies {entry}, whose request is in the log twice")
         self._requests.add(entry.data)
@@ -150,13 +152,13 @@ class RaftChecker:
             self._configurations.append((index, new))
 
     def check_history_id(self, member_id: int, history_id: int) -> None:
-        """Check that all members that know a history id know the same one."""
+        """Check that all members that have a history id agree on it."""
         self._history_id = self._history_id or history_id
         if history_id not in (0, self._history_id):
             raise Violation(f"{member_id:x} has history id {history_id:x}, another {self._history_id:x}")
 
     def check_leader(self, node: RawNode) -> None:
-        """Check a member that leads."""
+        """Check election safety and leader completeness for a leader."""
         known = self.leader_by_term.get(node.term)
         if known == node.id:
             return
@@ -194,7 +196,7 @@ class RaftChecker:
 
 
 class MemberView:
-    """Checks that the terms and indexes of a running member only grow."""
+    """Checks that the term and the commit index of a running member never decrease."""
 
     __slots__ = ("_checker", "_commit", "_node", "_term", "is_leader")
 
@@ -206,7 +208,7 @@ class MemberView:
         self.is_leader = False
 
     def check_progress(self) -> None:
-        """Compare the member with its last state. Called after each of its events."""
+        """Compare the member's term, role and commit index with their values after its previous event."""
         node = self._node
         term, commit = node.term, node.commit
         if node.role is Role.LEADER:
@@ -214,7 +216,7 @@ class MemberView:
                 self.is_leader = True
                 self._checker.check_leader(node)
             elif commit != self._commit and node.term_at(commit) != term:
-                # Section 5.4.2 of the paper: such an entry can still be lost.
+                # Raft paper, section 5.4.2: an entry from an earlier term can still be overwritten.
                 raise Violation(f"{node.id:x} commits {commit} of term {node.term_at(commit)} in term {term}")
         else:
             self.is_leader = False
@@ -236,11 +238,11 @@ class StoreChecker:
     def __init__(self) -> None:
         self.records: dict[bytes, bytes] = {}
         self.records_of: dict[int, list[bytes]] = {}
-        """The names of the records of each revision, in order."""
+        """The KEY bucket keys of each revision's records, in order."""
         self._states: dict[int, tuple[int, int]] = {}
 
     def record(self, key: bytes, value: bytes) -> None:
-        """Check a record of the KEY bucket that a member writes."""
+        """Check that a record written to the KEY bucket matches what other members wrote."""
         known = self.records.setdefault(key, value)
         if known is value:
             names = self.records_of.setdefault(int.from_bytes(key[:8], "big"), [])
@@ -250,12 +252,12 @@ class StoreChecker:
             raise Violation(f"revision {int.from_bytes(key[:8], 'big')} is {value!r}, elsewhere {known!r}")
 
     def revision_at(self, index: int) -> int | None:
-        """Return the revision after an entry, if a member has been checked there."""
+        """Return the store's revision after entry `index`, or None if no member was checked there."""
         known = self._states.get(index)
         return None if known is None else known[0]
 
     def flushed(self, id_: int, database: Database) -> None:
-        """Check that a database has no record of an entry after its index."""
+        """Check that a flushed database contains no record from an entry after its consistent index."""
         known = self._states.get(database.index)
         revision = int.from_bytes(max(database.buckets[Bucket.KEY], default=b"")[:8], "big")
         if known is not None and revision > known[0]:

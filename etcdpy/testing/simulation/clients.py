@@ -1,7 +1,7 @@
-"""Simulated clients that read and write keys, and the history of their calls.
+"""Simulated clients that read and write keys, and the history of their requests (`Call` objects).
 
-Each client makes one call at a time, at any member. After a timeout it does not know whether the call took
-effect. There are few keys, so that clients conflict, and all written values are different.
+Each client sends one request at a time, to any member. After a timeout, the outcome of the request is
+unknown. There are only a few keys, so that clients conflict, and every written value is unique.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ if TYPE_CHECKING:
     from etcdpy.testing.simulation.clock import SimClock
     from etcdpy.testing.simulation.machine import Process, World
 
-# Errors after which the call certainly had no effect.
+# Errors that guarantee that the request had no effect.
 WITHOUT_EFFECT = (CallerDeadline, ProposalDropped, TooManyRequests, AuthError)
 
 
-# Keys that are written together.
+# The key range that `GroupClient` writes atomically, and its number of keys.
 GROUP, GROUP_END, GROUP_KEYS = b"t/", b"t0", 3
 
 
 class History:
-    """All calls of all clients, and the newest revision of each key that any client has seen."""
+    """The requests of all clients, and the newest revision of each key that any client has seen."""
 
     def __init__(self, stores: StoreChecker) -> None:
         self.calls: list[Call] = []
@@ -71,7 +71,7 @@ class History:
         self.record_revision(call.key, revision)
 
     def check_written_once(self) -> None:
-        """Check that no call has written its value at two revisions, whatever its client has learnt."""
+        """Check that no request was applied twice, regardless of the response that its client received."""
         keys = {call.key for call in self.calls}
         revisions: dict[bytes, int] = {}
         for kv in map(KeyValue.FromString, self._stores.records.values()):
@@ -85,7 +85,7 @@ class History:
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """Settings of all clients: keys, pause between calls, timeout, and share of reads."""
+    """Settings shared by all clients: keys, pause between requests, timeout, and fraction of reads."""
 
     keys: list[bytes]
     pause_s: float
@@ -94,7 +94,7 @@ class Workload:
 
 
 class Client:
-    """One client.
+    """A simulated client that sends random reads, puts, deletes and compare-and-swaps, one at a time.
 
     Args:
         choose_process: returns a running member, or None.
@@ -125,7 +125,7 @@ class Client:
         self.stopped = False
 
     def act(self, _: object = None) -> None:
-        """Make the next call."""
+        """Send the next request."""
         process = self._choose_process(self._number)
         if self.stopped:
             return
@@ -157,7 +157,7 @@ class Client:
         return Call(self._number, key, Kind.SWAP, value, self._last_seen, start=start)
 
     def _time_out(self, call: Call) -> None:
-        """Continue with the next call if this one has had no response."""
+        """Give up on `call` if it is still unanswered, and schedule the next request."""
         if self._call is call:
             self._next()
 
@@ -166,7 +166,7 @@ class Client:
         self._clock.later(2 * self._pause_s * self._rng.random(), self.act)
 
     def _finish(self, call: Call, seen: bytes | None) -> None:
-        """Record the response. If the client has given up already, the result stays unknown."""
+        """Record the response. If the request has already timed out, its outcome stays unknown."""
         if self._call is call:
             call.seen = self._last_seen = seen
             call.end = self._history.next_timestamp()
@@ -220,7 +220,8 @@ class Client:
     def _refused(self, call: Call, error: Exception) -> None:
         self._trace("refused", self._number, type(error).__name__, call)
         if isinstance(error, WITHOUT_EFFECT):
-            # It had no effect. If a client sees its value later, the linearizability check fails.
+            # The write had no effect, so forget it. If its value appears later, the linearizability check
+            # fails.
             self._history.calls.remove(call)
         if self._call is call:
             self._next()
@@ -229,7 +230,7 @@ class Client:
 def _request(
     call: Call, rng: random.Random
 ) -> tuple[str, pb.PutRequest | pb.DeleteRangeRequest | pb.TxnRequest]:
-    """Build the request of a call in a random form: for a key or its range, nested or not."""
+    """Build the request for a call, randomly using a key or a range, and a flat or nested Txn."""
     range_end = call.key + b"\0" if rng.random() < 0.3 else b""
     if call.kind is Kind.PUT:
         return "put", pb.PutRequest(key=call.key, value=call.value or b"", prev_kv=True)
@@ -250,7 +251,7 @@ def _request(
 
 
 def _answer(call: Call, result: Result) -> tuple[bytes | None, bool]:
-    """Return the previous value of the key, and whether the call has written."""
+    """Return the previous value of the key, and whether the request changed the key."""
     assert result.response is not None, call
     data = result.response.SerializeToString()
     if call.kind is Kind.PUT:
@@ -279,7 +280,7 @@ class GroupClient:
         self.stopped = False
 
     def act(self, _: object = None) -> None:
-        """Make the next call."""
+        """Send the next request."""
         if self.stopped:
             return
         process = self._choose_process()

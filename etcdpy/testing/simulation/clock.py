@@ -1,7 +1,7 @@
-"""Simulated time: a queue of events in the order of their time.
+"""Simulated time, implemented as a queue of events ordered by time.
 
-Nothing waits: the clock jumps to the next event. Events with the same time keep the order in which they were
-scheduled, so that a run depends only on its seed.
+No real time passes: the clock jumps to the next event. Events with the same time run in the order in which
+they were scheduled, so that a run depends only on its seed.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ class SimClock:
         return self.now
 
     def later(self, delay_s: float, handler: Callable[[Any], None], argument: Any = None) -> int:
-        """Call `handler(argument)` after a delay. Return the number of the event."""
+        """Schedule `handler(argument)` after a delay. Return an event number for `cancel`."""
         self._count += 1
         heappush(self._events, (self.now + delay_s, self._count, handler, argument))
         return self._count
 
     def cancel(self, number: int) -> None:
-        """Skip an event that has not happened yet."""
+        """Cancel a pending event."""
         self._cancelled.add(number)
 
     def next(self) -> tuple[Callable[[Any], None], Any]:

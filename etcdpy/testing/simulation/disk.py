@@ -1,8 +1,8 @@
-"""Simulated disk in memory that loses unsynced data in a crash and can be full.
+"""An in-memory disk that loses unsynced data in a crash and can run out of space.
 
-It implements `etcdpy.wal.Files`. After a crash, each unsynced sector of 512 bytes has either its old or its
-new content, and so has the length of a file. A directory that was not synced has either its old or its new
-names.
+It implements `etcdpy.wal.Files`. After a crash, each unsynced 512-byte sector has either its old or its new
+content, and each file has either its old or its new length. An unsynced directory has either its old or its
+new entries.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ SECTOR_BYTES = 512
 
 
 class SimFile:
-    """A file. `durable` is the synced content, None if it equals `content`."""
+    """A simulated file. `durable` is the synced content, or None if there are no unsynced changes."""
 
     __slots__ = ("content", "durable", "locked_by")
 
@@ -28,7 +28,7 @@ class SimFile:
         self.locked_by: int | None = None
 
     def change(self) -> bytearray:
-        """Return the content for a change."""
+        """Return the content for modification, first saving a copy of the synced content."""
         if self.durable is None:
             self.durable = bytes(self.content)
         return self.content
@@ -48,7 +48,7 @@ class SimFile:
 
 
 class SimDirectory:
-    """A directory. `names` are its current entries, `durable` those at its last sync."""
+    """A simulated directory. `names` holds its current entries, and `durable` its last synced entries."""
 
     __slots__ = ("durable", "names")
 
@@ -57,17 +57,17 @@ class SimDirectory:
         self.durable = dict(self.names)
 
     def after_crash(self, rng: random.Random) -> SimDirectory:
-        """Return the directory after a power failure: its entries are those of `names` or of `durable`."""
+        """Return the directory after a power failure, with either its current or its synced entries."""
         names = self.names if self.names == self.durable else rng.choice((self.names, self.durable))
         return SimDirectory({name: node.after_crash(rng) for name, node in names.items()})
 
 
 class PowerLost(Exception):
-    """The power fails during a sync. No code of the member handles this."""
+    """The power failed during a sync. The member's code never catches this exception."""
 
 
 class SimDisk:
-    """Implements `wal.Files`. After the number of operations set by `allow`, all fail with ENOSPC.
+    """Implements `wal.Files`. Once the operation limit set by `allow` is reached, writes fail with ENOSPC.
 
     If `syncs_left` is set, that many syncs succeed, and the power fails during the next one.
     """
@@ -82,9 +82,10 @@ class SimDisk:
         self._next_descriptor = 3
 
     def allow(self, operations: int | None, *, short_write_bytes: int = 0) -> None:
-        """Let only this many operations succeed from now on; None for no limit.
+        """Limit how many more operations succeed; None removes the limit.
 
-        If `short_write_bytes` is set, the first write after them writes that many bytes instead of failing.
+        If `short_write_bytes` is set, the first write past the limit writes that many bytes instead of
+        failing.
         """
         self.operations, self.allowed, self.short_write_bytes = 0, operations, short_write_bytes
 

@@ -1,7 +1,7 @@
-"""Simulated clients with leases, which check that no lease ends too early or too late.
+"""Simulated clients with leases, which check that no lease expires too early or too late.
 
-A new leader gives each lease its full TTL again, plus one or two election timeouts and its own stalls. The
-checks are that a leader gives no lease more than that, and that it revokes the lease then.
+A new leader resets each lease to its full TTL, plus one or two election timeouts and the duration of its own
+stalls. The clients check that a leader extends a lease by no more than that, and revokes it once it expires.
 """
 
 from __future__ import annotations
@@ -20,24 +20,24 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.simulation.machine import Process, World
 
-# Attempts to renew within one TTL.
+# Average number of renewal attempts per TTL.
 ATTEMPTS = 12
 TTLS_S = (1, 2, 2, 4)
-# Share of the attempts after which a client stops renewing its lease.
+# Probability, per attempt, that a client stops renewing its lease.
 LEAVES = 0.03
-# The leader must revoke an expired lease within this time, plus that of the steps for the leases before it.
+# The leader must revoke an expired lease within this time, plus the time to revoke earlier expired leases.
 END_S = 0.5
-# A step of revocations takes turns with one that applies them.
+# Maximum time per batch of revocations, which takes two steps: one to propose and one to apply.
 REVOKING_STEP_S = 2 * STEP_S_MAX
 
 
 class LeaseClient:
-    """Keeps one lease alive, with up to two keys, and grants a new one after it has ended.
+    """Keeps one lease alive, with up to two keys attached, and requests a new lease when it expires.
 
     Args:
         choose_process: returns a running member, or None.
-        stays_at_leader: renew at the leader of the grant for as long as it leads, which is the worst case for
-            its successor.
+        stays_at_leader: send renewals only to the leader that granted the lease, until it loses leadership.
+            This is the worst case for the next leader.
     """
 
     def __init__(
@@ -54,17 +54,17 @@ class LeaseClient:
         self._ttl_s = 1
         self._lease_id = 0
         self._granted_index = 0
-        """The applied index at which the lease existed; 0 without a lease."""
+        """An applied index at which the lease is known to exist; 0 if the client has no lease."""
         self._promised_until = 0.0
         self._touched_at = 0.0
         """The last time at which a leader may have renewed the lease; 0 before the first renewal."""
         self._renewals: dict[float, float] = {}
-        """Renewals in progress: send time and timeout."""
+        """In-flight renewals, mapping each send time to its deadline."""
         self._is_kept = False
         self._stays_at_leader = stays_at_leader
         self._renews_at: Process | None = None
         self._revoked_before: dict[int, int] = {}
-        """By member: how many leases it had revoked when this one was last seen before its end."""
+        """For each member id, its count of revoked leases when this lease was last seen unexpired."""
         self.stopped = False
 
     def act(self, _: object = None) -> None:
@@ -87,7 +87,7 @@ class LeaseClient:
         member = process.member
         lease_id = self._lease_id = member.request_ids.next_lease_id()
         self._ttl_s = self._rng.choice(TTLS_S)
-        self._promised_until = self._clock.now + self._ttl_s  # no other attempt until then
+        self._promised_until = self._clock.now + self._ttl_s  # do not retry the grant before this time
 
         def done(result: Result) -> None:
             if result.error is None and process.alive and self._lease_id == lease_id:
@@ -114,9 +114,9 @@ class LeaseClient:
             member.propose("put", put.SerializeToString(), lambda result: None, member.state.auth.root)
 
     def _renew(self, process: Process) -> None:
-        """Renew the lease in the same way as the stream of renewals in `rpc.services.lease`."""
+        """Renew the lease in the same way as the LeaseKeepAlive stream in `rpc.services.lease`."""
         lease_id, sent_at = self._lease_id, self._clock.now
-        # A former leader waits for its quorum first, and then for the next leader.
+        # Allow two timeouts: a deposed leader first waits for its quorum, then for the new leader.
         waits_s = 2 * process.member.request_timeout_s
         self._renewals[sent_at] = sent_at + waits_s
 
@@ -124,7 +124,7 @@ class LeaseClient:
             is_promised = self._lease_id == lease_id and self._clock.now < self._promised_until
             if isinstance(result.error, LeaseNotFound) and is_promised:
                 raise Violation(f"{process.machine.name} does not find lease {lease_id:x} before its time")
-            # After an error it is not known whether a leader has renewed the lease, or will.
+            # Keep a failed renewal in `_renewals`, because a leader may still process it.
             if isinstance(result.response, pb.LeaseKeepAliveResponse) and self._lease_id == lease_id:
                 self._renewals.pop(sent_at, None)
                 self._touched_at = self._clock.now
@@ -138,13 +138,13 @@ class LeaseClient:
         process.run_pending()
 
     def _check(self) -> None:
-        """Check at a member that has applied the grant that the lease ends neither too early nor too late."""
+        """Check on each member that has applied the grant that the lease does not expire early or late."""
         for machine in self._world.machines.values():
             process = machine.process
             if process is None or process.member.applied_index < self._granted_index:
                 continue
             lessor = process.member.state.lessor
-            if lessor.is_loading:  # after a snapshot
+            if lessor.is_loading:  # leases are being reloaded after a snapshot
                 continue
             lease = lessor.lookup(self._lease_id)
             if lease is None:
@@ -170,23 +170,23 @@ class LeaseClient:
         if self._renews_at is not None and is_latest and left_s > 0:
             raise Violation(f"{lease} expires {left_s:.1f} s before its time")
         for sent_at, until in list(self._renewals.items()):
-            if until < now:  # no response can arrive any more
+            if until < now:  # the renewal's deadline has passed
                 del self._renewals[sent_at]
                 self._touched_at = max(self._touched_at, until)
         if self._touched_at and not self._renewals:
-            # The leader has processed by now what arrived while it waited for its disk. A paused member has
-            # forwarded its renewals since, even if another member had responded to the client.
+            # A renewal can take effect late: the leader processes it only after a disk stall, and a paused
+            # member forwards it on resuming, even if another member has already responded to the client.
             paused_until = max(machine.cpu.paused_until for machine in self._world.machines.values())
             waited_until = max(paused_until, process.stalled_until)
             forwarded_at = process.peer_api.renewed_at.get(self._lease_id, 0.0)
             touched_at = max(self._touched_at, process.primary_since, waited_until, forwarded_at)
-            # Stalls extend a lease by less than its TTL, or by the longest one.
+            # Stalls extend a lease by at most its TTL or the longest stall, whichever is greater.
             stalled_s = min(lessor.stalls.mark(now), max(lease.ttl, waited_until - process.primary_since))
             late_s = lease.expires_at - touched_at - lease.ttl - stalled_s
             if late_s > process.member.lease_extension_s + END_S:
                 raise Violation(f"{lease} expires {late_s:.1f} s too late")
-        # A renewal soon after an election can shorten the lease; this takes effect at the end of the longer
-        # time.
+        # A renewal soon after an election can shorten the lease, but the lease is revoked only at the
+        # earlier, extended deadline. Allow for that extension.
         waited_s = (
             now - max(lease.expires_at, process.machine.cpu.paused_until) - process.member.lease_extension_s
         )

@@ -1,13 +1,13 @@
 """Checks whether the history of calls on a key is linearizable.
 
-The search is that of Wing and Gong, with Lowe's cache of positions already tried: take the calls in some
-order that respects their real times, and check whether a register would have returned the same results. Keys
-are independent, so each is searched separately.
+This is the Wing and Gong search, with Lowe's cache of visited states: order the calls in a way that is
+consistent with real time, and check whether a register would have returned the same results. Keys are
+independent, so each key is searched separately.
 
-All written values are different, which keeps the search short. A call with an unknown result has no end: it
-can take effect at any time, or never. If no client saw its value, it can be left out, because a client that
-had read between it and the next write would have seen it. If a client saw the value, the call took effect
-before the first such response.
+Every written value is unique, which keeps the search short. A call with an unknown outcome has no end time:
+it can take effect at any time, or never. If no client saw its value, the call can be dropped, because any
+read between it and the next write would have seen the value. If a client saw the value, the call took effect
+before the first response that contains it.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Kind(IntEnum):
 
 @dataclass(slots=True)
 class Call:
-    """One call of a client. `seen` is the previous value of the key, according to the response."""
+    """One client request. `seen` is the previous value of the key, according to the response."""
 
     client: int
     key: bytes
@@ -52,7 +52,7 @@ class Call:
         return self.end != inf
 
     def result(self, state: bytes | None) -> tuple[bool, bytes | None]:
-        """Return whether this result is possible for a key in this state, and the next state."""
+        """Return whether the response is consistent with the key's value `state`, and the new value."""
         fits = not self.is_known or self.seen == state
         match self.kind:
             case Kind.READ:
@@ -112,7 +112,7 @@ def is_linearizable(calls: list[Call], steps_max: int = STEPS_MAX) -> bool | Non
             else:
                 position = order.next(position)
         elif taken:
-            # A call ends here that was not placed before: undo the last choice and try another one.
+            # Reached the end of a call that is not linearized yet, so backtrack and try another order.
             number, state = taken.pop()
             mask &= ~(1 << number)
             options -= ends[number] == inf
@@ -145,12 +145,13 @@ def _bounded(calls: list[Call]) -> tuple[list[Call], list[float]]:
 
 
 class _Order:
-    """Starts and ends of calls by time, in a linked list that supports removing and restoring calls."""
+    """The start and end events of calls in time order, as a linked list with undoable removal."""
 
     def __init__(self, starts: list[int], ends: list[float]) -> None:
         events = [(float(start), 1, call) for call, start in enumerate(starts)]
         events += [(end, 0, call) for call, end in enumerate(ends) if end != inf]
-        # A value that was seen before its call began: the end comes first, so no order is valid.
+        # If a value was seen before its write began, the write's end sorts before its start, and the search
+        # correctly finds no valid order.
         events.sort()
         count = len(events)
         self._calls: list[int] = [call if is_start else -1 for _, is_start, call in events] + [-1]
@@ -166,7 +167,7 @@ class _Order:
         self.first = 0
 
     def call_at(self, position: int) -> int:
-        """Return the call that starts here, -1 where one ends."""
+        """Return the call that starts at `position`, or -1 if the event there is the end of a call."""
         return self._calls[position]
 
     def next(self, position: int) -> int:
@@ -176,7 +177,7 @@ class _Order:
         return self._start[call]
 
     def remove(self, call: int) -> None:
-        """Remove a call."""
+        """Unlink the start and end events of a call."""
         self._unlink(self._start[call])
         end = self._end[call]
         if end is not None:

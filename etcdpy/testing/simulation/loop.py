@@ -1,7 +1,7 @@
-"""The event loop of one simulated process, with the part of asyncio's interface that a member uses.
+"""The event loop of one simulated process, with the subset of asyncio's interface that a member uses.
 
-asyncio's own futures and tasks run on it. It runs nothing by itself: each event of the simulated clock that
-belongs to the process enters through `run_event`.
+Real asyncio futures and tasks run on this loop. The loop is passive: the simulated clock drives it by passing
+each of the process's events to `run_event`.
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ if TYPE_CHECKING:
     from etcdpy.testing.simulation.clock import SimClock
     from etcdpy.testing.simulation.network import Factory, Host
 
-# A process that continues after a pause has read all its input within this time.
+# After a pause, a process reads all of its pending input within this time.
 WAKING_S = 0.01
-# The longest delay of pending callbacks in a process that is busy.
+# Maximum delay before a busy process runs its pending callbacks.
 BUSY_S = 0.03
 
 
 class Cpu:
-    """When a machine gets no CPU time.
+    """Tracks the periods in which a machine gets no CPU time.
 
     Attributes:
         paused_until: nothing runs before this time.
-        starved_until: until this time, each short run is followed by a pause of `gap_s`.
+        starved_until: until this time, short bursts of work alternate with pauses of `gap_s`.
     """
 
     def __init__(self) -> None:
@@ -44,7 +44,7 @@ class Cpu:
 
 
 class _Handle:
-    """A callback that can be cancelled. For a timer, `event` is its number on the clock until it is due."""
+    """A cancellable callback. For a pending timer, `event` is its event number on the simulated clock."""
 
     __slots__ = ("_clock", "arguments", "callback", "event")
 
@@ -64,7 +64,7 @@ class SimLoop:
     """An event loop on the simulated clock and network.
 
     Args:
-        delayed_share: returns the share of events after which the pending callbacks run with a delay.
+        delayed_share: returns the fraction of events after which the pending callbacks are delayed.
 
     Attributes:
         after_event: called after each event.
@@ -92,9 +92,9 @@ class SimLoop:
     def maybe_postpone(
         self, handler: Callable[[Any], None], argument: Any = None, *, is_timer: bool = False
     ) -> bool:
-        """If the process has no CPU time, call `handler(argument)` when it continues, and return True.
+        """If the process is paused, schedule `handler(argument)` for when it resumes, and return True.
 
-        Timers run first then. The order of all other input is random.
+        On resuming, timers run first, followed by all other input in random order.
         """
         wait_s = self._cpu.wait_s(self._clock.now)
         if wait_s:
@@ -104,7 +104,7 @@ class SimLoop:
         return wait_s > 0
 
     def run_event(self, callback: Callable[..., object] | None = None, *arguments: Any) -> None:
-        """Run a callback, and then the pending ones, now or a little later."""
+        """Run a callback, then run the pending callbacks immediately or after a short random delay."""
         if self._is_running:
             if callback is not None:
                 callback(*arguments)
@@ -129,7 +129,7 @@ class SimLoop:
         self.after_event()
 
     def run_soon(self) -> None:
-        """Run the pending callbacks, and those that they add. Only within `run_event`."""
+        """Run the pending callbacks, including any that they schedule. Call only inside `run_event`."""
         self._is_late = False
         while self._soon and self._failure is None:
             handles, self._soon = self._soon, []
@@ -148,11 +148,11 @@ class SimLoop:
             self.run_event(handle.callback, *handle.arguments)
 
     def fail(self, error: BaseException) -> None:
-        """End the simulation after this event, even if the code in between catches the error."""
+        """Fail the simulation after the current event, even if the member's code catches the error."""
         self._failure = self._failure or error
 
     def close(self) -> None:
-        """End the process. Its coroutines are closed now, because the garbage collector has no seed."""
+        """Stop the process. Close its coroutines now, because garbage collection is not deterministic."""
         self.is_alive = False
         tasks, self._tasks = self._tasks, {}
         for task in tasks:
@@ -161,19 +161,19 @@ class SimLoop:
     # The interface of `asyncio.AbstractEventLoop`.
 
     def call_soon(self, callback: Callable[..., object], *arguments: Any, context: object = None) -> _Handle:
-        """Call after the current event has been handled."""
+        """Schedule a callback to run after the current event has been handled."""
         handle = _Handle(self._clock, callback, arguments)
         self._soon.append(handle)
         return handle
 
     def call_later(self, delay_s: float, callback: Callable[..., object], *arguments: Any) -> _Handle:
-        """Call after a delay; if the process is paused then, when it continues."""
+        """Schedule a callback after a delay. If the process is paused at that time, it runs on resuming."""
         handle = _Handle(self._clock, callback, arguments)
         handle.event = self._clock.later(max(delay_s, 0.0), self._run_timer, handle)
         return handle
 
     def call_at(self, when: float, callback: Callable[..., object], *arguments: Any) -> _Handle:
-        """Call at a time of the simulated clock."""
+        """Schedule a callback at an absolute simulated time."""
         return self.call_later(when - self._clock.now, callback, *arguments)
 
     def create_future(self) -> asyncio.Future[Any]:
@@ -181,7 +181,7 @@ class SimLoop:
         return asyncio.Future(loop=self._as_asyncio)
 
     def create_task(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-        """Start a task. An exception that ends it also ends the simulation."""
+        """Start a task. An unhandled exception in the task fails the simulation."""
         task = asyncio.Task(coroutine, loop=self._as_asyncio)
         self._tasks[task] = None
         task.add_done_callback(self._task_ended)
@@ -193,7 +193,7 @@ class SimLoop:
             raise error
 
     async def getaddrinfo(self, host: str, port: int, **options: Any) -> list[tuple[Any, ...]]:
-        """Return the one address of a host, which is an IP address already."""
+        """Return `host` as the only address, because simulated hosts are already IP addresses."""
         return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (host, port))]
 
     async def create_server(self, factory: Factory, hosts: list[str], port: int, **options: Any) -> _Server:
@@ -207,11 +207,11 @@ class SimLoop:
         return await self._host.connect(self, factory, address)
 
     def get_debug(self) -> bool:
-        """Return False: asyncio's checks are slow."""
+        """Return False, because asyncio's debug checks are slow."""
         return False
 
     def call_exception_handler(self, context: object) -> None:
-        """Ignore the reports about the futures and tasks of a process that has crashed."""
+        """Ignore asyncio's error reports about the futures and tasks of a crashed process."""
 
 
 class _Server:

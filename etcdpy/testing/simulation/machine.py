@@ -1,9 +1,9 @@
-"""Simulated machine that runs a complete member, which can crash and restart at any time.
+"""A simulated machine that runs a complete member, which can crash and restart at any time.
 
 `server.runtime` and `peer.port` assemble the member as in production. Only the machine is simulated:
-`SimLoop` is its event loop, `Host` its network interface, `Process` its threads and the speed of its disk.
-`SimDisk` and `Database` hold the files (instead of an LMDB file, for speed). `Machine` survives a crash;
-`Process` lasts from a start to a crash.
+`SimLoop` is its event loop, `Host` is its network interface, and `Process` models its threads and disk
+latency. `SimDisk` holds the files, and `Database` replaces the LMDB file for speed. A `Machine` survives
+crashes; a `Process` lasts from one start to the next crash.
 """
 
 from __future__ import annotations
@@ -55,28 +55,28 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# Small, so that segments are completed and released in a short run.
+# A small WAL segment size, so that even a short run fills and releases segments.
 SEGMENT_BYTES = 6_000
 CHECKPOINT_INTERVAL_S = 2
-# Time of day when a simulation begins.
+# The Unix time at which a simulation begins.
 EPOCH_S = 1_700_000_000
 TOKEN_TTL_S = 300.0
-# Saves that take longer delay clients.
+# A log write that takes longer than this counts as a stall that delays clients.
 STALL_S = 0.2
-# One turn may touch so many times the rows of a step: a step scans rows before it writes them, and a small
-# entry is never interrupted.
+# One turn may touch at most this multiple of a step's row limit. The margin is needed because a step scans
+# rows before it writes them, and a small entry is never interrupted.
 TURN_STEPS_MAX = 8
-# The longest time between two steps of long work, in runs with small steps.
+# Maximum time between two steps of a long-running task, in runs with small steps.
 STEP_S_MAX = 0.01
 
 
 class DiskSpeed:
-    """The duration of disk writes of a machine.
+    """The latency distribution of a machine's disk writes.
 
     Attributes:
-        at_once: share of the saves that finish before `submit` returns.
-        slow_s: mean duration of the others.
-        stall: share of those that take fifty times as long.
+        at_once: fraction of writes that finish before `submit` returns.
+        slow_s: mean duration of the remaining, asynchronous writes.
+        stall: fraction of asynchronous writes that take fifty times as long.
     """
 
     def __init__(self, at_once: float, slow_s: float, stall: float) -> None:
@@ -85,7 +85,7 @@ class DiskSpeed:
         self.stall = stall
 
     def delay(self, rng: random.Random) -> float:
-        """Return the seconds until a save is finished, 0 for immediately."""
+        """Return a random duration in seconds for one write; 0 means that it finishes immediately."""
         if rng.random() < self.at_once:
             return 0.0
         delay = self.slow_s * (0.1 + 2 * rng.random())
@@ -93,11 +93,11 @@ class DiskSpeed:
 
 
 class World:
-    """Everything that the machines of one simulation share.
+    """The state shared by all machines in one simulation.
 
     Attributes:
-        machines: by member id. Removed members are not included.
-        events: counts events that a run should contain.
+        machines: the machines by member id, excluding removed members.
+        events: counters for the situations that a run is expected to cover.
     """
 
     def __init__(
@@ -120,15 +120,15 @@ class World:
         self.events = network.events
         self.limits = Limits(SEGMENT_BYTES, checkpoint_interval_s=CHECKPOINT_INTERVAL_S)
         self.rows_max = ROWS_MAX
-        """The rows of one step. If they are fewer than in production, each step takes simulated time."""
+        """Row limit per step. If it is lower than in production, each step takes simulated time."""
         self.delayed_share = 0.1
-        """The share of events after which a process runs its callbacks with a delay."""
+        """The fraction of events after which a process delays its pending callbacks."""
         self.on_start: Callable[[Process], None] = lambda process: None
         """Called with each new process before it runs."""
 
 
 class CheckedMember(Member):
-    """A member that reports to the checkers what it will do and has done."""
+    """A member that reports its Raft output and applied state to the invariant checkers."""
 
     process: Process
 
@@ -152,7 +152,7 @@ class CheckedMember(Member):
             if lessor.visited > rows_max:
                 raise Violation(f"one turn has visited {lessor.visited} items of leases, over {rows_max}")
         except Exception as error:
-            self.process.loop.fail(error)  # the peer port would only close the connection
+            self.process.loop.fail(error)  # otherwise the peer port would hide it by closing the connection
             raise
 
     def apply(self, ready: Ready) -> None:
@@ -173,7 +173,7 @@ class CheckedMember(Member):
 
 
 def founding_entries(cluster: Cluster) -> list[Entry]:
-    """Return the entries with which the log of each initial member begins."""
+    """Return the bootstrap entries at the start of each initial member's log."""
     return [
         Entry(BOOTSTRAP_TERM, index, EntryType.CONF_CHANGE, raft_codec.encode_conf_change(change))
         for index, change in enumerate(initial_conf_changes(cluster.members), start=1)
@@ -181,7 +181,7 @@ def founding_entries(cluster: Cluster) -> list[Entry]:
 
 
 class Machine:
-    """The disk and database of one member, and its process if it runs."""
+    """The disk and database of one member, and its process if it is running."""
 
     def __init__(self, world: World, config: Config, cluster: Cluster, speed: DiskSpeed) -> None:
         self.world = world
@@ -207,9 +207,9 @@ class Machine:
         """Called once during the next save, to inject a fault at that moment."""
         self.starts = 0
         self.suspended_s = 0.0
-        """Time that only the boot clock has counted."""
+        """Time spent suspended, which only the boot clock counts."""
         self.volumes: dict[str, Volume] = {}
-        """What the member finds out about the volumes of `snap` and `wal`. They do not limit the disk."""
+        """Volume sizes reported to the member for `snap` and `wal`. `SimDisk` does not enforce them."""
 
     def start(self) -> Process:
         """Start a new process from the data on disk."""
@@ -220,10 +220,11 @@ class Machine:
         return process
 
     def crash(self, *, is_silent: bool = False) -> None:
-        """Simulate a power failure: running writes may be complete or not, unsynced sectors may be lost.
+        """Simulate a power failure: in-flight writes may not complete, and unsynced sectors may be lost.
 
         Args:
-            is_silent: the peers get no notice. Otherwise connections are closed and refused, as after a kill.
+            is_silent: do not notify the peers. By default, connections are closed and new ones are refused,
+                as after SIGKILL.
         """
         process, self.process = self.process, None
         assert process is not None, f"{self.name} does not run"
@@ -233,7 +234,7 @@ class Machine:
 
 
 class SimDatabases:
-    """`server.startup.databases.Databases` of a machine."""
+    """Implements `server.startup.databases.Databases` for a simulated machine."""
 
     def __init__(self, process: Process) -> None:
         self._process = process
@@ -253,7 +254,7 @@ class SimDatabases:
         return cast("Backend", backend)
 
     def install(self, index: int) -> None:
-        """Use a received database, which has no identity until the member has written its own."""
+        """Install a received database, clearing its identity so that the member can write its own."""
         if index not in self._machine.received:
             raise FileNotFoundError(index)
         self._machine.database = database = self._machine.received[index].copy()
@@ -289,9 +290,9 @@ class Process:
         self.started_at = world.clock.now
         self.covered_index = 0
         self.primary_since: float | None = None
-        """The time since which this member measures the TTLs of leases."""
+        """When this member's lessor became primary and started to track lease expiry, or None."""
         self.stalled_until = 0.0
-        """The end of the last slow save, which has also delayed clients."""
+        """The time at which the most recent stalled log write finished."""
         self._is_log_lost = False
         self.unsaved: Ready | None = None
         """Raft output that the next submitted job makes durable."""
@@ -299,7 +300,7 @@ class Process:
         self.loop = SimLoop(world.clock, world.rng, machine.cpu, machine.host, lambda: world.delayed_share)
         self.call_later = self.loop.call_later
         self.run_pending = self.loop.run_event
-        """Runs the callbacks that a call from outside of the event loop has added, and checks the member."""
+        """Runs the callbacks scheduled from outside the event loop, then checks the member."""
         self._loop = MemberLoop(cast("asyncio.AbstractEventLoop", self.loop))
         self.platform = platform = Platform(
             loop=self._loop,
@@ -360,13 +361,13 @@ class Process:
         self.world.events[f"self-maintenance: {action.name.lower()}"] += 1
 
     def _unix_ns(self) -> int:
-        # Each start gets its own millisecond; otherwise request ids would repeat.
+        # Offset each start by a millisecond, so that request ids do not repeat across restarts.
         return int((EPOCH_S + self.world.clock.now) * 1e9) + self.machine.starts * 1_000_000
 
     # The database.
 
     def flush_later(self, commit: Callable[[], None]) -> None:
-        """Write a batch of the database after a random time."""
+        """Run `commit`, which writes a database batch, after a random delay."""
 
         def committed(_: object) -> None:
             if self.alive and not self.loop.maybe_postpone(committed):
@@ -378,7 +379,7 @@ class Process:
     # The log writer: `server.disk.log_writer.Disk`.
 
     def submit(self, job: Callable[[], None], done: Callable[[Exception | None], None]) -> bool:
-        """Run a job that writes the log, after all earlier ones. Return True if it has already run."""
+        """Queue a job that writes the log. Return True if it has already completed successfully."""
         if self.unsaved is not None:
             job, self.unsaved = self._recording(job, self.unsaved), None
         delay = self.machine.speed.delay(self.world.rng)
@@ -414,10 +415,10 @@ class Process:
         return None
 
     def close(self) -> None:
-        """Do nothing: no job is buffered here."""
+        """Do nothing, because the simulated log writer has no buffer to flush."""
 
     def _recording(self, job: Callable[[], None], ready: Ready) -> Callable[[], None]:
-        """Return a job that also records what is durable after it."""
+        """Wrap `job` so that it also tells the checker which entries and hard state are now durable."""
 
         def run_and_record() -> None:
             job()
@@ -428,7 +429,7 @@ class Process:
 
         return run_and_record
 
-    # Steps of long work, and threads.
+    # Steps of long-running tasks, and worker threads.
 
     def _call_step(self, callback: Callable[[], None]) -> None:
         if self.world.rows_max < ROWS_MAX:
@@ -444,7 +445,7 @@ class Process:
     # Stopping.
 
     def _failed(self, error: Exception) -> None:
-        """Accept a failure only after a full disk or a removal from the cluster."""
+        """Handle a member's failure. Only a full disk or removal from the cluster is expected."""
         if isinstance(error, PermanentlyRemoved):
             self.world.clock.later(0.0, lambda _: self.machine.removed())
         elif self._is_log_lost:
@@ -453,7 +454,7 @@ class Process:
             raise error
 
     def die(self) -> None:
-        """Leave the disk and the database in the state after a crash."""
+        """Simulate the effect of a crash on in-flight log writes and on the current database batch."""
         self.check_streams()
         self.loop.close()
         if self.member.state.applier.is_busy:
@@ -472,23 +473,23 @@ class Process:
             self.backend.commit_frozen()
 
     def check_streams(self) -> None:
-        """Check that only the network has ended streams. The peer port survives any error in reading them."""
+        """Check that no peer stream had a read error, which the peer port would otherwise hide."""
         metrics = self.peers.transport.metrics
         for member_id in self.world.raft_checker.durable:
             if metrics.peer(member_id).received_failures:
                 raise Violation(f"{self.machine.name} has failed to read a stream of {member_id:x}")
 
     def record_lessor_role(self) -> None:
-        """Record when the member starts to measure the TTLs of leases."""
+        """Record the time at which the member's lessor becomes primary."""
         if not self.member.state.lessor.is_primary:
             self.primary_since = None
         elif self.primary_since is None:
             self.primary_since = self.world.clock.now
 
     def check_store(self) -> None:
-        """Compare the store with those of other members at the same index."""
+        """Compare this member's store with the stores of other members at the same applied index."""
         member, backend = self.member, self.backend
-        # After a restart, the database is ahead of the entries that are applied again.
+        # Skip entries that are replayed after a restart, because the database is already ahead of them.
         if member.applied_index >= self.covered_index:
             self.world.store_checker.applied(
                 member.member_id, member.applied_index, member.state.store.revision, backend.digest

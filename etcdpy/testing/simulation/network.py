@@ -1,6 +1,6 @@
-"""Simulated network between machines: opens connections, decides their delays and faults, and is partitioned.
+"""The simulated network between machines: connections, delays, faults and partitions.
 
-A cut is a pair of member ids (sender, receiver), so a partition can affect one direction only.
+A cut applies to a pair of member ids (sender, receiver), so a partition can affect just one direction.
 """
 
 from __future__ import annotations
@@ -22,22 +22,22 @@ if TYPE_CHECKING:
 
     Factory = Callable[[], asyncio.Protocol]
 
-# TCP sends a lost segment again after this time, and a lost SYN after `REDIAL_S`.
+# TCP retransmits a lost segment after this time, and a lost SYN after `REDIAL_S`.
 RETRANSMIT_S = 0.2
 REDIAL_S = 1.0
-# The longest time for which a relay keeps bytes of a connection that it has reset.
+# Maximum time for which a proxy can delay the last bytes of a connection that it has reset.
 LATE_S_MAX = 2.0
 
 
 class Cut(Enum):
-    """What happens between the two members of a pair."""
+    """The kind of fault on the link from a sender to a receiver."""
 
     DROP = 1
-    """Packets of the first vanish. Its bytes arrive when the cut has ended, if their connection lasts."""
+    """The sender's packets are dropped. The data arrives after the cut if the connection survives."""
     REFUSE = 2
-    """Connections that the first has dialled are reset, and new ones are refused, as by a firewall."""
+    """Connections dialled by the sender are reset and new ones are refused, as by a firewall."""
     NO_ROUTE = 3
-    """As `REFUSE`, but dialling fails in a way that says nothing about the second member's process."""
+    """Like `REFUSE`, but dialling fails with EHOSTUNREACH, which does not show whether the peer is up."""
 
 
 class Host:
@@ -45,7 +45,7 @@ class Host:
 
     Attributes:
         listener: the event loop and the protocol factory of the peer port, while it is open.
-        has_power: whether the kernel runs, which refuses connections to a closed port.
+        has_power: whether the machine is on. If so, its kernel refuses connections to a closed port.
     """
 
     def __init__(self, network: SimNetwork, member_id: int) -> None:
@@ -58,7 +58,7 @@ class Host:
     async def connect(
         self, loop: SimLoop, factory: Factory, address: str
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
-        """Open a connection. Without a response, this continues until it is cancelled. Raises OSError."""
+        """Open a connection, retrying until cancelled if the host does not respond. Raises OSError."""
         network = self._network
         await asyncio.sleep(2 * network.delay())
         while (other := network.find(self, address)) is None:  # noqa: ASYNC110  # as TCP does
@@ -74,7 +74,7 @@ class Host:
         return near, near.open()
 
     def end_process(self, *, has_power: bool) -> None:
-        """Close the port and all sockets. Without power, the other ends get no notice."""
+        """Close the listener and all sockets. Peers are not notified if the machine has lost power."""
         self.listener, self.has_power = None, has_power
         for one in list(self.sockets):
             one.release()
@@ -84,14 +84,14 @@ class SimNetwork:
     """All links between the machines.
 
     Attributes:
-        delay_s: the shortest delay; `jitter_s` is the mean of the random part.
-        slow: share of the segments that take ten times as long.
-        loss: share of the segments that are sent again, and delay those after them.
-        resets: share of the writes at which their connection is reset.
-        half_open: share of those resets that only one end notices.
-        late: share of those resets after which the last bytes arrive much later.
-        repeat: share of the raft messages that their sender repeats (`peers.Sender`).
-        held: the sockets whose incoming bytes wait for the end of a cut.
+        delay_s: the minimum delay; `jitter_s` is the mean of the additional random delay.
+        slow: fraction of segments that take ten times as long.
+        loss: fraction of segments that are retransmitted, which also delays later segments.
+        resets: fraction of writes that reset their connection.
+        half_open: fraction of resets that only one end notices.
+        late: fraction of resets after which the last bytes arrive much later.
+        repeat: fraction of Raft messages that the sender duplicates (`peers.Sender`).
+        held: the sockets whose incoming bytes are held until a cut ends.
     """
 
     def __init__(self, clock: SimClock, rng: random.Random, events: Counter[str]) -> None:
@@ -104,18 +104,18 @@ class SimNetwork:
         self.make_reliable()
 
     def make_reliable(self, delay_s: float = 0.001) -> None:
-        """Give all bytes the same delay, and end all faults but the cuts."""
+        """Use a constant delay and disable all random faults. Existing cuts remain."""
         self.delay_s = delay_s
         self.jitter_s = self.slow = self.loss = 0.0
         self.resets = self.half_open = self.late = self.repeat = 0.0
 
     def add_host(self, member_id: int, address: str) -> Host:
-        """Connect a machine."""
+        """Attach a machine to the network and return its interface."""
         host = self._hosts[address] = Host(self, member_id)
         return host
 
     def find(self, dialler: Host, address: str) -> Host | None:
-        """Return the machine at an address, None if a dial gets no response."""
+        """Return the host at an address, or None if a connection attempt would get no response."""
         host = self._hosts.get(address)
         if host is None or not host.has_power or self.drops(dialler, host) or self.drops(host, dialler):
             return None
@@ -124,7 +124,7 @@ class SimNetwork:
     # Partitions.
 
     def cut(self, pairs: Iterable[tuple[int, int]], kind: Cut = Cut.DROP) -> None:
-        """Cut the links from the first to the second member of each pair, and end all other cuts."""
+        """Replace all existing cuts with cuts on the given `(sender, receiver)` links."""
         self._cuts = dict.fromkeys(pairs, kind)
         held, self.held = self.held, {}
         for one in held:
@@ -137,7 +137,7 @@ class SimNetwork:
 
     @property
     def is_whole(self) -> bool:
-        """Whether there is no cut."""
+        """Whether all links are intact."""
         return not self._cuts
 
     def cut_between(self, sender: Host, receiver: Host) -> Cut | None:
@@ -145,13 +145,13 @@ class SimNetwork:
         return self._cuts.get((sender.member_id, receiver.member_id))
 
     def drops(self, sender: Host, receiver: Host) -> bool:
-        """Return whether packets vanish in one direction."""
+        """Return whether packets from `sender` to `receiver` are dropped."""
         return bool(self._cuts) and self.cut_between(sender, receiver) is Cut.DROP
 
     # Delays.
 
     def delay(self) -> float:
-        """Return the delay of a segment."""
+        """Return a random delay for one TCP segment."""
         draw = self.rng.random
         delay_s = self.delay_s + 2 * draw() * self.jitter_s
         fate = draw()

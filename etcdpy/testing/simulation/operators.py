@@ -1,6 +1,6 @@
-"""Simulated administrators: change members, compact and defragment, compare hashes, change users.
+"""Simulated administrators that change the membership, compact, defragment, compare hashes and edit users.
 
-Each of them acts after random pauses, at any running member.
+Each operator acts at random intervals, on any running member.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ if TYPE_CHECKING:
     from etcdpy.server.proposals import Result
     from etcdpy.testing.simulation.machine import Process, World
 
-    # The kind and the content of each request.
+    # A sequence of requests, each as its kind and its message.
     Script = Iterator[tuple[str, Message]]
 
-# Errors of a change that an earlier attempt has already made.
+# Errors that mean that an earlier attempt at the same change succeeded.
 _DONE_BEFORE = (UserAlreadyExist, RoleAlreadyExist, RoleNotGranted)
-# A change of users without a response is repeated after this time.
+# An unanswered auth change is retried after this time.
 PATIENCE_S = 2.0
 
 
 class Operator:
-    """Acts from time to time, at any member that runs.
+    """Base class for an operator that acts at random intervals, on any running member.
 
     Args:
         choose_process: returns a running member, or None.
@@ -59,7 +59,7 @@ class Operator:
         self.start()
 
     def act(self, process: Process) -> None:
-        """Do one action."""
+        """Perform one action on the given member."""
         raise NotImplementedError
 
     def _counting(self, event: str) -> Callable[[Result], None]:
@@ -76,8 +76,8 @@ class MembershipOperator(Operator):
     """Replaces members: adds a learner, starts it, promotes it, and removes another member.
 
     Args:
-        add_machine: starts a member that is new in the list.
-        size: of the cluster between changes.
+        add_machine: starts a member that has newly appeared in the member list.
+        size: the size of the cluster between replacements.
         makes_changes: whether to change the membership, or only to start added members.
     """
 
@@ -98,7 +98,7 @@ class MembershipOperator(Operator):
         self.stopped = not makes_changes
 
     def act(self, process: Process) -> None:
-        """Start added members, or make the next change."""
+        """Start any newly added members, then make the next membership change."""
         members = process.api.member_list()
         for member in members:
             if member.ID not in self._known:
@@ -160,9 +160,10 @@ class HistoryOperator(Operator):
         revision = self._rng.randint(max(store.compact_revision, 1), store.revision)
         compacted = store.compactor.hashes.find(revision)
         if compacted is not None and not compacted.leaves_keys:
-            return  # it cannot be compared with other members
+            return  # this hash is not comparable with those of other members
         if store.compactor.is_pending and not store.range(b"\0", b"\0", revision=revision).count:
-            # In etcd, the hash of a revision without keys covers everything that is not removed yet.
+            # As in etcd, the hash of a revision with no keys covers every record that compaction has not
+            # deleted yet, so it can differ between members.
             return
 
         def hashed(found: HashKV | None, error: Exception | None) -> None:
@@ -179,16 +180,16 @@ class HistoryOperator(Operator):
 
 
 PASSWORD = "secret"
-# A bcrypt hash with the lowest cost, in base64 as in the log. A new hash would have a random salt.
+# A fixed minimum-cost bcrypt hash, base64-encoded as in the log. Hashing at run time would use a random salt.
 HASHED_PASSWORD = "JDJhJDA0JDBodmxyTzBaQnV5ODhoLjhsZlguak93cXVpN0NYZmg3Nkk0SXJXSVZ2bnF1Zm9weTJ5aFRT"
 OWN_KEYS, OWN_KEYS_END = b"u/", b"u0"
 
 
 class AuthOperator(Operator):
-    """Enables and disables authentication, and changes the permissions of the user `ann` while she writes.
+    """Toggles authentication and changes the permissions of the user `ann` while that user writes.
 
-    It makes one change at a time and repeats it if there is no response.
-    After a permission was revoked and this was acknowledged, no member may accept such a write.
+    The operator makes one change at a time and retries it if there is no response. It checks that no member
+    accepts a write once the revocation of the permission has been acknowledged.
     """
 
     def __init__(self, world: World, choose_process: Callable[[], Process | None], pause_s: float) -> None:
@@ -197,12 +198,12 @@ class AuthOperator(Operator):
         self._request = next(self._script)
         self._calls = 0
         self._answered = 0
-        """The number of the last call with a response. While it is the last call, nothing changes."""
+        """The number of the last answered change. If it equals `_calls`, no change is in flight."""
         self._called_at = 0.0
         self._token = ""
         self._is_on = self._may_write = False
         self._is_certain = True
-        """Whether every call got a response. A lost call could still take effect at any time."""
+        """Whether every auth change was answered. An unanswered change could still take effect later."""
 
     def _write_script(self) -> Script:
         yield "auth_user_add", pb.AuthUserAddRequest(name="root", hashedPassword=HASHED_PASSWORD)
@@ -226,7 +227,7 @@ class AuthOperator(Operator):
             self._is_on = False
 
     def act(self, process: Process) -> None:
-        """Write as `ann`, or make the next change."""
+        """Write as the user `ann`, or make the next auth change."""
         if self.stopped:
             return
         if process.member.state.auth.is_enabled and self._rng.random() < 0.6:
@@ -246,7 +247,7 @@ class AuthOperator(Operator):
                 return
             if isinstance(result.error, WITHOUT_EFFECT):
                 self._answered = number
-            # Errors because an earlier attempt, which got no response, has succeeded.
+            # An error in `_DONE_BEFORE` means that an earlier, unanswered attempt succeeded.
             elif result.error is None or isinstance(result.error, _DONE_BEFORE):
                 self._answered = number
                 self._world.events["auth change"] += 1

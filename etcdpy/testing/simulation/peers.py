@@ -1,6 +1,6 @@
-"""Connects a simulated member to the production peer port, and shows its messages to the checkers.
+"""Connects a simulated member to the production peer port, and passes its messages to the checkers.
 
-Only the database of a snapshot has a format of its own here, because the simulated backend has no file.
+Only the database in a snapshot uses a simulation-specific format, because the simulated backend has no file.
 """
 
 from __future__ import annotations
@@ -26,18 +26,19 @@ if TYPE_CHECKING:
     from etcdpy.server.peer_api import Respond
     from etcdpy.testing.simulation.machine import Process
 
-# Later versions of the format depend on reference counts, so the size would not follow from the seed.
+# Later marshal formats depend on reference counts, which would make the snapshot size nondeterministic.
 MARSHAL_VERSION = 2
 SNAPSHOT_PIECE_BYTES = 2000
-# The longest time after which a message is repeated.
+# Maximum delay before the duplicate of a message is sent.
 REPEAT_S_MAX = 0.5
 _SENT_ONCE = (MessageType.PROP, MessageType.SNAP)
 
 
 class Sender:
-    """Implements `Transport` in front of the production one: checks votes, and repeats some messages.
+    """Wraps the production `Transport` to check votes and to duplicate some messages.
 
-    Raft must tolerate copies of all messages but proposals. etcd 3.5.1 does repeat requests for a read index.
+    Raft must tolerate duplicates of every message except proposals. etcd 3.5.1 really does duplicate read
+    index requests.
     """
 
     def __init__(self, process: Process) -> None:
@@ -46,7 +47,7 @@ class Sender:
         self._send = process.peers.transport.send
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Send the messages."""
+        """Send the messages, after checking any votes and scheduling random duplicates."""
         world, process = self._world, self._process
         rng, repeat = world.rng, world.network.repeat
         for message in messages:
@@ -81,8 +82,8 @@ class SimLocalMember(PeerApi):
     """Implements `peer.local_member.LocalMember` with simulated databases.
 
     Attributes:
-        renewed_at: by lease, when this member last received or answered a forwarded renewal. That can be long
-            after its sender has given up.
+        renewed_at: for each lease id, when this member last received or answered a forwarded renewal. This
+            can be long after the sender timed out.
     """
 
     def __init__(self, process: Process) -> None:
@@ -113,7 +114,7 @@ class SimLocalMember(PeerApi):
         return answered
 
     async def open_snapshot(self, message: Message) -> tuple[Message, _OutgoingDatabase]:
-        """Return the current state instead of the snapshot that raft names, like the server."""
+        """Return a snapshot of the current state instead of Raft's older one, as the real server does."""
         self.member.outgoing_snapshots += 1
         backend, flushed = self._process.backend, self._process.loop.create_future()
 
@@ -132,7 +133,7 @@ class SimLocalMember(PeerApi):
     async def receive_snapshot(
         self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
     ) -> None:
-        """Store the database, then process the message."""
+        """Store the received database, then process the snapshot message."""
         if message.snapshot is None or self.is_removed(message.from_):
             raise BadSnapshot("not for this member")
         received = Database()

@@ -1,4 +1,4 @@
-"""Reads ranges as the client port does: in steps of the scheduler, whose rows the simulator counts."""
+"""Reads ranges in scheduler steps, as the client port does, so that the simulator can count rows per step."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ if TYPE_CHECKING:
 
 
 def read_in_steps(process: Process, request: RangeRequest, done: Callable[[list[bytes], int], None]) -> None:
-    """Read a range and call `done` with its key-values and their count.
+    """Read a range and call `done` with its key-value pairs and their count.
 
-    `done` is not called if the process ends, a snapshot replaces its store, or a compaction cannot wait.
+    `done` is not called if the process dies, a snapshot replaces the store, or the revision is compacted
+    during the read.
     """
     member = process.member
     store = member.state.store

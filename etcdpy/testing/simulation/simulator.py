@@ -1,10 +1,10 @@
 """Simulates a cluster with its clients and random faults, reproducibly from one seed.
 
-A *turn* is one event: bytes arrive, a tick, a finished disk write or timer, a client's call, a fault.
-Each seed first chooses the conditions of its run (resets, delays, how often faults happen), because a
-run with a mixture of everything would find only some bugs. After the last turn all faults are healed. The
-cluster must then become stable: one leader, the same log and store on all members, and every acknowledged
-write in them.
+A *turn* handles one event: arriving bytes, a tick, a completed disk write, a timer, a client request or a
+fault. Each seed first chooses the conditions of its run (resets, delays, fault frequency), because always
+mixing every kind of fault would miss some bugs. After the last turn, all faults are healed. The cluster must
+then converge: it has one leader, and all members have the same log and store, containing every acknowledged
+write.
 """
 
 from __future__ import annotations
@@ -45,27 +45,27 @@ if TYPE_CHECKING:
 
 TRACE_EVENTS = 60
 HEARTBEAT_MS = 100
-# Simulated time in which the cluster must be stable after all faults are healed. In small steps, a queue of
-# compactions can take longer, so it begins again when one has finished.
+# Simulated time within which the cluster must converge after all faults are healed. With small steps, queued
+# compactions can take longer, so the deadline restarts whenever a compaction finishes.
 CALM_S = 60.0
 LEASE_CLIENTS = 4
-# One of so many seeds has no other fault than reset connections.
+# One in this many seeds injects only connection resets.
 RESET_SEEDS = 7
-# One of so many seeds has a quota that the clients reach, and self-maintenance with short waiting times.
+# One in this many seeds uses a quota small enough to be reached, and faster automatic maintenance.
 QUOTA_SEEDS = 5
 MAINTENANCE_TIME_SCALE = 0.05
-# One of so many seeds has a continuous backup.
+# One in this many seeds runs a continuous backup.
 BACKUP_SEEDS = 11
-# Share of the crashes that leave the connections of the other members half open.
+# Fraction of crashes that leave the peers' connections half open.
 SILENT_CRASHES = 0.15
-# Before some resets, the connections to the member stall one after the other within this time.
+# Before some resets, the victim's connections stall one by one within this time.
 CONGESTION_S = 0.5
-# The clients soon all wait for responses then, so this many reads are added.
+# Extra reads issued during congestion, because the regular clients are soon all blocked.
 CONGESTION_READS = 40
 
 
 class Failed(Exception):
-    """A run that violated an invariant, with the preceding events."""
+    """A run violated an invariant. `trace` holds the events that led up to the violation."""
 
     def __init__(self, seed: int, members: int, turn: int, cause: Exception, trace: Iterable[str]) -> None:
         super().__init__(f"{type(cause).__name__}: {cause}")
@@ -77,7 +77,7 @@ class Failed(Exception):
 
 
 class Simulator:
-    """One run. `run(turns)` raises `Failed` if an invariant is violated."""
+    """One simulation run. `run(turns)` raises `Failed` if an invariant is violated."""
 
     def __init__(self, seed: int, members: int = 3, *, has_backup: bool = False) -> None:
         self.seed = seed
@@ -123,14 +123,14 @@ class Simulator:
             LeaseClient(self.world, choose, stays_at_leader=number % 2 == 0)
             for number in range(LEASE_CLIENTS)
         ]
-        # With a small quota, the operator leaves most of the work to the members.
+        # With a small quota, compact rarely, so that automatic maintenance does most of the work.
         self.history_operator = HistoryOperator(
             self.world, choose, 2.0 if self._quota_bytes else rng.choice((0.1, 0.5))
         )
         self.operators: list[Operator] = [self.history_operator]
         if rng.random() < 0.5:
             self.operators.append(AuthOperator(self.world, choose, rng.choice((0.05, 0.2))))
-        if seed % 4 >= 2:  # half of the runs with each size
+        if seed % 4 >= 2:  # half of the runs, for each cluster size
             self.world.rows_max = bulk.ROWS_MAX
             self.operators.append(bulk.BulkClient(self.world, choose))
         pause_s = rng.choice((0.2, 1.0))
@@ -155,7 +155,7 @@ class Simulator:
             message_bytes_max=rng.choice((64, 300, 1 << 20)),
             inflight_messages_max=rng.choice((1, 4, 32)),
         )
-        if self.seed % 3:  # the other runs send more snapshots
+        if self.seed % 3:  # the remaining seeds send more snapshots
             self.world.limits = replace(
                 self.world.limits,
                 catch_up_snapshot_count_min=0,
@@ -166,10 +166,10 @@ class Simulator:
         self.world.delayed_share = rng.choice((0.0, 0.05, 0.3))
         self._fault_s = rng.choice((0.4, 1.5, 4.0))
         self._weights = [rng.choice((0, 1, most)) for most in _FAULTS.values()]
-        self._weights.append(self.seed // 2 % 3)  # resets
+        self._weights.append(self.seed // 2 % 3)  # the weight of the "reset" fault
         self._only_pauses = rng.random() < 0.2
         if self._only_pauses:
-            # Only pause leaders, for long enough to be replaced, and let them continue.
+            # Inject only leader pauses, each long enough for a new leader to be elected.
             self._fault_s = 3.0
             self._weights = [int(name == "pause") for name in _NAMES]
         elif not any(self._weights):
@@ -181,9 +181,9 @@ class Simulator:
         self._snapshot_count = rng.choice((20, 60, 100_000))
         self._retention = rng.choice(("0", "1s", "5s"))
         self._gates = rng.choice(("", "AllAlpha=true"))
-        # With the strict check, members must have been connected for some seconds.
+        # The strict reconfiguration check requires members to have been connected for a few seconds.
         self._is_strict = rng.random() < 0.3
-        # Wait for the leases at the end; this takes as long as the rest of the run.
+        # Only some runs wait at the end for all leases to expire, because that doubles the run time.
         self._awaits_leases = rng.random() < 0.2
         self._only_resets = self.seed % RESET_SEEDS == 0
         if self._only_resets:
@@ -195,7 +195,7 @@ class Simulator:
             self.world.limits = replace(self.world.limits, maintenance_time_scale=MAINTENANCE_TIME_SCALE)
 
     def _choose_resets(self) -> None:
-        """Only make living leaders look dead. Network and disks are quick, so that successors are too."""
+        """Inject only resets, which make a live leader look dead. Fast I/O lets a new leader act quickly."""
         network = self.network
         network.loss = network.slow = network.half_open = 0.0
         network.delay_s = network.jitter_s = 0.002
@@ -267,7 +267,7 @@ class Simulator:
     # Running.
 
     def run(self, turns: int) -> None:
-        """Run this many turns with faults, then heal them and check the final state."""
+        """Run `turns` turns with faults, then heal the faults and check the final state."""
         try:
             self._start_all()
             self._run(turns)
@@ -314,7 +314,7 @@ class Simulator:
         self._plan_fault()
 
     def _run(self, turns: int) -> None:
-        """Handle events until this turn."""
+        """Handle events until the turn counter reaches `turns`."""
         clock = self.clock
         while self.turn < turns:
             self.turn += 1
@@ -324,7 +324,7 @@ class Simulator:
     # Events.
 
     def _start_machine(self, machine: Machine) -> None:
-        """Start the member of a machine, unless it runs already."""
+        """Start a machine's member, unless it is already running."""
         if machine.process is not None:
             return
         process = machine.start()
@@ -335,7 +335,7 @@ class Simulator:
             process.call_later(5 * HEARTBEAT_MS / 1000, process.runtime.skip_ticks)
 
     def _choose_process(self, number: int) -> Process | None:
-        """Return the member for a client's next call; every second client stays with one member."""
+        """Choose the member for a client's next request. Odd-numbered clients stick to one member."""
         machines = list(self.machines.values())
         machine = machines[(number // 2 if number % 2 else int(self.rng.random() * 1000)) % len(machines)]
         process, cpu, now = machine.process, machine.cpu, self.clock.now
@@ -357,7 +357,7 @@ class Simulator:
             self._plan_fault()
 
     def _victim(self) -> Machine:
-        """Return a random machine, in half of the cases the leader's."""
+        """Choose a machine for a fault: the leader at least half of the time, otherwise a random one."""
         machines = list(self.machines.values())
         leaders = [one for one in machines if one.process and one.process.node.role is Role.LEADER]
         wants_leader = self._only_pauses or self._only_resets or self.rng.random() < 0.5
@@ -404,7 +404,7 @@ class Simulator:
         self.clock.later(6 * rng.random(), self._heal)
 
     def _fault_reset(self) -> None:
-        """Reset and refuse the connections of a living member, sometimes after they have become congested."""
+        """Reset and refuse a running member's connections, sometimes after a period of congestion."""
         victim, now, draw = self._victim(), self.clock.now, self.rng.random
         congestion_s = self.rng.choice((0.0, CONGESTION_S, CONGESTION_S))
         if congestion_s:
@@ -421,7 +421,7 @@ class Simulator:
             process.run_pending(process.member.confirm_read, lambda error: None)
 
     def _refuse(self, victim: Machine) -> None:
-        """Refuse all connections of a member, or only those that the others dial. It may also be starved."""
+        """Refuse all of a member's connections, or only incoming ones. Sometimes also starve it of CPU."""
         if not self.network.is_whole or not self._fault_s:
             return
         pairs = [(other, victim.id) for other in self.machines if other != victim.id]
@@ -461,7 +461,7 @@ class Simulator:
         self._starve(self._victim(), 6 * self.rng.random())
 
     def _starve(self, machine: Machine, seconds: float) -> None:
-        """Let a process run only now and then, so that it has fewer ticks."""
+        """Starve a process of CPU time, so that it runs intermittently and misses ticks."""
         machine.cpu.starved_until = self.clock.now + seconds
         machine.cpu.gap_s = self.rng.choice((0.5, 1.4, 1.4, 1.4, 4.0)) * HEARTBEAT_MS / 1000
         self.world.events["starved member"] += 1
@@ -490,7 +490,7 @@ class Simulator:
     # The final state.
 
     def _calm_down(self) -> None:
-        """Heal all faults and wait until all members are equal."""
+        """Heal all faults and run until all members have converged."""
         self._fault_s = 0.0
         network = self.network
         network.cut(())
@@ -525,7 +525,7 @@ class Simulator:
         return sum(process.member.state.store.compactor.finished_revision for process in processes)
 
     def _end_removed_members(self) -> None:
-        """Stop the removed members that no member can tell, because all peers that they know are gone."""
+        """Stop removed members that cannot learn of their removal, because all their known peers are gone."""
         running = [machine.process for machine in self.machines.values() if machine.process is not None]
         for removed in running:
             informed = {one.machine.id for one in running if one.peer_api.is_removed(removed.machine.id)}
@@ -533,7 +533,7 @@ class Simulator:
                 removed.peer_api.permanently_removed()
 
     def _is_calm(self) -> bool:
-        """Return whether all members run and are equal, and no compaction, lease or alarm is pending."""
+        """Return whether all members are up and in sync, with no compaction, lease or alarm pending."""
         processes = [machine.process for machine in self.machines.values()]
         members = [process.member for process in processes if process is not None]
         if len(members) != len(processes):
@@ -586,7 +586,7 @@ class Simulator:
             raise Violation(f"the {len(calls)} calls on {key!r} cannot be put in order")
 
 
-# The faults, with their highest weight in a run.
+# Each kind of fault, with the maximum weight that a run can give it.
 _FAULTS = {
     "crash": 3,
     "blackout": 2,
@@ -601,7 +601,7 @@ _NAMES = [*_FAULTS, "reset"]
 
 
 def _must_clear_alarm(members: list[RunningMember]) -> bool:
-    """Return whether a member still has the alarm for its quota, although the data of all would fit."""
+    """Return whether a member still has a quota alarm although every member's live data fits the quota."""
     return any(member.background.space.alarm.cause is Cause.QUOTA for member in members) and all(
         has_room(member.state.backend.live_bytes, member.state.quota.limit_bytes) for member in members
     )

@@ -1,4 +1,4 @@
-"""Simulated TCP connections. Bytes arrive in order, in pieces of any size, late, or not at all."""
+"""Simulated TCP connections. Bytes arrive in order but may be split, delayed or never delivered."""
 
 from __future__ import annotations
 
@@ -12,25 +12,25 @@ if TYPE_CHECKING:
     from etcdpy.testing.simulation.loop import SimLoop
     from etcdpy.testing.simulation.network import Factory, Host, SimNetwork
 
-# Bytes that the kernel takes before the transport has to buffer. Few, so that small snapshots fill it.
+# Size of the kernel's send buffer. It is small, so that even small snapshots cause backpressure.
 KERNEL_BYTES = 4096
-# Share of the writes that arrive in two pieces.
+# Fraction of writes that arrive in two pieces.
 SPLIT_SHARE = 0.03
 
 
 class End(Enum):
-    """The last item that arrives on a connection."""
+    """A marker for the end of a connection's stream: an orderly close or a reset."""
 
     CLOSE = 1
     RESET = 2
 
 
 class SimSocket(asyncio.Transport):
-    """One end of a connection, as the transport of a protocol.
+    """One end of a simulated connection, implemented as an asyncio transport.
 
     Attributes:
-        is_dialler: whether this end has opened the connection.
-        is_severed: whether the bytes that this end writes vanish.
+        is_dialler: whether this end opened the connection.
+        is_severed: whether bytes written at this end are discarded.
     """
 
     peer: SimSocket
@@ -46,7 +46,7 @@ class SimSocket(asyncio.Transport):
         self.host = host
         self.is_dialler = is_dialler
         self.is_severed = False
-        # What is on its way to this end: time of arrival, content, and time of sending.
+        # Data in flight to this end, as (arrival time, content, send time).
         self._incoming: deque[tuple[float, bytes | End, float]] = deque()
         self._is_scheduled = self._is_closed = self._is_writing_paused = False
         self._is_reading = True
@@ -64,7 +64,7 @@ class SimSocket(asyncio.Transport):
     # Sending.
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Send bytes. The connection may be reset before, in or after them."""
+        """Send bytes. A random reset may occur before, during or after the write."""
         if self._is_closed:
             return
         network, data = self._network, bytes(data)
@@ -90,7 +90,7 @@ class SimSocket(asyncio.Transport):
             self.peer._expect(data)
 
     def reset(self, *, is_half_open: bool = False) -> None:
-        """Break the connection after the bytes on their way. If it is half open, one end gets no notice."""
+        """Reset the connection after the bytes in flight. If `is_half_open`, only one end is notified."""
         ends = [self, self.peer]
         self.is_severed = self.peer.is_severed = True
         if is_half_open:
@@ -106,7 +106,7 @@ class SimSocket(asyncio.Transport):
             self.peer._expect(End.CLOSE)
 
     def get_write_buffer_size(self) -> int:
-        """Return the number of written bytes that neither the peer nor the kernel has taken."""
+        """Return the number of unacknowledged bytes that do not fit in the kernel's send buffer."""
         return max(self._unacknowledged_bytes - KERNEL_BYTES, 0)
 
     def _acknowledge(self, count: int) -> None:
@@ -122,7 +122,7 @@ class SimSocket(asyncio.Transport):
     # Receiving.
 
     def _expect(self, content: bytes | End, late_s: float = 0.0, *, may_join: bool = True) -> None:
-        """Put something on its way to this end. Writes of the same instant arrive together."""
+        """Queue data or an end marker for delivery to this end. Simultaneous writes are coalesced."""
         incoming, now = self._incoming, self._network.clock.now
         if incoming and may_join and not late_s:
             arrives_at, last, sent_at = incoming[-1]
@@ -133,7 +133,7 @@ class SimSocket(asyncio.Transport):
         self.wake()
 
     def stall(self, until: float) -> None:
-        """Let nothing that is sent from now on arrive before this time, as behind a congested relay."""
+        """Delay all data sent to this end from now on until the given time, like a congested proxy."""
         self._stalled_until = until
 
     def wake(self, delay_s: float = 0.0) -> None:
@@ -160,7 +160,7 @@ class SimSocket(asyncio.Transport):
             self._loop.run_event(self._receive, content)
 
     def _refuse(self) -> None:
-        """Answer bytes for a closed socket with a reset, if the machine runs."""
+        """Respond with a reset to data that arrives at a closed socket, if the machine has power."""
         has_bytes = any(isinstance(content, bytes) for _, content, _ in self._incoming)
         self._incoming.clear()
         self._is_scheduled = False
@@ -179,18 +179,18 @@ class SimSocket(asyncio.Transport):
             self.close()
 
     def pause_reading(self) -> None:
-        """Leave further bytes on their way."""
+        """Stop delivering incoming data until `resume_reading` is called."""
         self._is_reading = False
 
     def resume_reading(self) -> None:
-        """Receive bytes again."""
+        """Resume delivering incoming data."""
         self._is_reading = True
         self.wake()
 
     # Closing.
 
     def close(self) -> None:
-        """Close after the bytes that were written."""
+        """Close the connection. Bytes that were already written are still delivered."""
         self._lose(None)
 
     abort = close
@@ -202,7 +202,7 @@ class SimSocket(asyncio.Transport):
                 self._loop.call_soon(self._protocol.connection_lost, error)
 
     def release(self) -> None:
-        """Close without calling the protocol, as the kernel does for a process that has ended."""
+        """Close without notifying the protocol, as the kernel does when a process exits."""
         self._is_closed = True
         del self.host.sockets[self]
         if self.host.has_power:
@@ -213,5 +213,5 @@ class SimSocket(asyncio.Transport):
         return self._is_closed
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Return the default: there is no real socket and no TLS."""
+        """Return `default`, because there is no real socket and no TLS."""
         return default

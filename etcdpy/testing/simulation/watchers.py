@@ -1,7 +1,7 @@
 """Simulated watch clients, which check that every change arrives exactly once and in order.
 
-They move to another member when theirs crashes, and sometimes without a reason. A watch that continues from
-the next revision must miss and repeat nothing, across crashes, slow receivers and snapshots.
+A client moves to another member when its member crashes, and sometimes at random. A watch that resumes from
+the next revision must neither miss nor repeat an event, despite crashes, slow receivers and snapshots.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ MOVES = 0.1
 
 
 class WatchClient:
-    """Watches all keys. Implements `WatchSink`.
+    """A client that watches all keys. Implements `WatchSink`.
 
     Args:
         choose_process: returns a running member, or None.
-        refusals: share of the deliveries that it rejects because its buffer is full.
+        refusals: fraction of deliveries that the client rejects, simulating a full buffer.
     """
 
     def __init__(
@@ -57,7 +57,7 @@ class WatchClient:
         """Records of the next revision whose events have not arrived yet."""
 
     def check_member(self, _: object = None) -> None:
-        """Create the watch again at another member if its member has crashed, or at random."""
+        """Recreate the watch on a random member if the current member has crashed, or occasionally anyway."""
         process, watcher = self._process, self._watcher
         if process is None or watcher is None or not process.alive:
             self._begin()
@@ -72,10 +72,10 @@ class WatchClient:
             hub = self._process.member.state.hub
             self._watcher = hub.watch(ALL_KEYS, ALL_KEYS, self.last_revision + 1, watch_id=1, sink=self)
 
-    # The sink.
+    # The `WatchSink` interface.
 
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
-        """Check each event, or reject the delivery."""
+        """Check each delivered event, or randomly reject the delivery to simulate backpressure."""
         if self._rng.random() < self._refusals:
             self._clock.later(0.2 * self._rng.random(), self._resume, self._process)
             return False
@@ -90,7 +90,7 @@ class WatchClient:
             process.member.state.hub.resume(self)
 
     def _check_event(self, event: Event) -> None:
-        """Check that the event belongs to the next record."""
+        """Check that the event matches the next expected record in the store."""
         revision = event.kv.mod_revision
         if revision != self.last_revision + 1:
             raise Violation(f"a watcher at revision {self.last_revision} got an event of {revision}")
@@ -106,7 +106,7 @@ class WatchClient:
             self.last_revision = revision
 
     def compacted(self, watcher: Watcher, compact_revision: int) -> None:
-        """Continue after the compaction, if it removed revisions that the watch needs."""
+        """Check that the compaction really overtook the watch, then continue from the compacted revision."""
         if self.last_revision + 1 >= compact_revision:
             raise Violation(f"a watcher at {self.last_revision} got a compaction at {compact_revision}")
         self.last_revision = compact_revision - 1
