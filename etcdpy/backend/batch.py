@@ -150,7 +150,7 @@ class Batch:
         return not self.operations
 
     def shelve(self) -> None:
-        """Keep the dicts small. Called after each step of a large entry."""
+        """Move large overlays to `Shelves`. Called after each step of a large entry."""
         for overlay in self.overlays:
             overlay.shelve()
         self.shelved = sum([overlay.shelved for overlay in self.overlays])

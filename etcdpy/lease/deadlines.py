@@ -1,10 +1,11 @@
-"""A queue of lease deadlines, in which a check costs nothing while no lease is due.
+"""A priority queue of lease deadlines, which is cheap to poll while no lease is due.
 
-It is a heap whose entries are never moved. Each lease has at most one valid entry: scheduling it again
-invalidates the older one, which is dropped when it reaches the top. So a lease that is renewed a thousand
-times has one entry, and a tick over a hundred thousand leases reads one entry. If many leases are granted and
-revoked, invalid entries with late deadlines accumulate. When they outnumber the valid ones, a new heap is
-started, and each change moves a few valid entries to it. So memory is proportional to the number of leases.
+It is a heap with lazy deletion. Each lease has at most one valid entry: rescheduling invalidates the older
+entry, which is dropped when it reaches the top. A lease that is renewed a thousand times therefore has one
+entry, and a tick over a hundred thousand leases reads one entry. If many leases are granted and revoked,
+invalid entries with distant deadlines accumulate. When they outnumber the valid ones, a new heap is started,
+and each later change moves a few valid entries into it. Memory use thus stays proportional to the number of
+leases.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ REBUILD_ENTRIES_PER_CHANGE: Final = 4
 
 
 class Deadlines:
-    """Lease ids by deadline, earliest first; equal deadlines in the order of scheduling."""
+    """Lease ids ordered by deadline, earliest first. Ties are broken by scheduling order."""
 
     def __init__(self) -> None:
         self._heap: list[tuple[float, int, int]] = []
@@ -35,7 +36,7 @@ class Deadlines:
         return len(self._heap) + len(self._old_heap)
 
     def schedule(self, lease_id: int, at: float) -> None:
-        """Set the deadline of a lease, instead of the one it had."""
+        """Set the deadline of a lease, replacing any previous deadline."""
         self._next_serial += 1
         self._serial_by_lease[lease_id] = self._next_serial
         heapq.heappush(self._heap, (at, self._next_serial, lease_id))
@@ -47,7 +48,7 @@ class Deadlines:
             self._maybe_rebuild()
 
     def has_due(self, now: float) -> bool:
-        """Return whether the earliest entry, valid or not, has a deadline up to `now`."""
+        """Return whether the earliest entry, valid or not, is due at `now`."""
         heap = self._first_heap()
         return bool(heap) and heap[0][0] <= now
 

@@ -1,8 +1,8 @@
-"""Errors of leases."""
+"""Errors of the lease package."""
 
 
 class LeaseError(Exception):
-    """Base of the errors of leases."""
+    """Base class of the lease errors."""
 
 
 class LeaseNotFound(LeaseError):
@@ -10,7 +10,7 @@ class LeaseNotFound(LeaseError):
 
 
 class LeaseExists(LeaseError):
-    """There is a lease with the requested id already."""
+    """A lease with the requested id already exists."""
 
 
 class LeaseTTLTooLarge(LeaseError):
@@ -22,4 +22,4 @@ class LeaseExpired(LeaseError):
 
 
 class NotPrimary(LeaseError):
-    """Only the leader's lessor has deadlines; this one belongs to a follower."""
+    """The operation needs lease deadlines, which only the leader's lessor has."""

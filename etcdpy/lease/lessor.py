@@ -1,16 +1,16 @@
 """The lessor: all leases of a member, their keys and, on the leader, their deadlines.
 
 Grants, revocations, attachments and checkpoints come from applied log entries. They use no clock, so they
-have the same result on every member. Only the *primary*, the lessor of the raft leader, has deadlines:
-`promote` gives one to every lease, `renew` moves it, and `expired` returns the leases whose revocation the
-server should propose. Only an applied revocation removes a lease, never the time alone.
+have the same result on every member. Only the *primary*, the lessor of the Raft leader, has deadlines:
+`promote` gives every lease one, `renew` moves it, and `expired` returns the leases whose revocation the
+server should propose. Only an applied revocation removes a lease; the passage of time alone never does.
 
-No call visits more than `rows_max` leases. After a promotion, deadlines follow from its time, and `expired`
-adds the leases to its queue in steps. A new lease has no deadline until then either (`expired` is called at
-every tick). This can lengthen its first TTL, but not shorten it.
+No call visits more than `rows_max` leases. After a promotion, deadlines are derived from the promotion time,
+and `expired`, which is called on every tick, adds the leases to its queue in steps. A new lease's TTL also
+starts only when it is queued, which can lengthen its first TTL but never shortens it.
 
-The backend has `leasepb.Lease` for each lease: id, TTL and the remaining TTL of the last checkpoint. The keys
-of a lease are not stored here: the record of each key has its lease, and the caller passes them to `load`.
+The backend stores a `leasepb.Lease` for each lease: id, TTL and the remaining TTL at the last checkpoint. A
+lease's keys are not stored here: each key's record names its lease, and the caller passes them to `load`.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
 TTL_MAX_S: Final = 9_000_000_000
-# The leases or queue entries that one call visits, unless the caller has another limit.
+# Default limit on the leases or queue entries that one call visits.
 ROWS_MAX: Final = 1024
 CHECKPOINT_INTERVAL_S: Final = 300
 # A revocation that is not applied within etcd's request timeout is proposed again.
@@ -69,11 +69,11 @@ class LeaseBackend(Protocol):
 
 
 class Timing:
-    """What the deadlines of all leases of a lessor depend on. So a change of leader changes no lease.
+    """Timing state shared by all leases of a lessor, so that a leader change need not update each lease.
 
     Attributes:
-        promotion: the number of the present promotion; 0 unless the lessor is primary.
-        resumed_at: where the TTL of a lease begins that has not been renewed since the promotion.
+        promotion: sequence number of the current promotion, or 0 if the lessor is not primary.
+        resumed_at: the start of the TTL for leases that were not renewed since the promotion.
     """
 
     def __init__(self) -> None:
@@ -82,16 +82,16 @@ class Timing:
         self.stalls = Stalls()
 
 
-@mypyc_attr(acyclic=True)  # the garbage collector would visit all leases in one step
+@mypyc_attr(acyclic=True)  # otherwise a garbage collection would visit all leases in one pause
 class Lease:
-    """One lease. Only the lessor changes it.
+    """One lease. Only the lessor modifies it.
 
     Attributes:
-        remaining_ttl: from the last checkpoint, 0 if there is none.
-        ends_at: the deadline without the extension for stalls, if `timed_in` is the present promotion.
-        stall_mark: the sum of the stalls when `ends_at` was set.
-        expired_in: the promotion in which the lease has expired.
-        keys: the attached keys. A dict is smaller than a set, and the garbage collector leaves it out.
+        remaining_ttl: the remaining TTL at the last checkpoint, or 0 if there is none.
+        ends_at: the deadline before any extension for stalls. Valid if `timed_in` is the current promotion.
+        stall_mark: the total stall time when `ends_at` was set.
+        expired_in: the number of the promotion during which the lease expired.
+        keys: the attached keys. A dict is smaller than a set, and the garbage collector skips it.
     """
 
     __slots__ = (
@@ -141,14 +141,14 @@ class Lease:
 
 
 class Lessor:
-    """All leases of one member. The lessor of the leader is called primary; only it has deadlines.
+    """All leases of one member. The leader's lessor is the *primary*, the only one with deadlines.
 
     Attributes:
-        is_primary: whether the lessor has deadlines: true between `promote` and `demote`.
-        lease_by_key: the lease id of each attached key. Only the lessor changes it.
-        ttl_min_s: shorter TTLs are raised to this.
-        is_loading: whether stored leases or keys are missing. No entry may be applied until they are read.
-        visited: counts the leases, keys and queue entries that loops have visited, for the simulator.
+        is_primary: whether the lessor has deadlines. True between `promote` and `demote`.
+        lease_by_key: the lease id of each attached key. Only the lessor modifies it.
+        ttl_min_s: the minimum TTL. Shorter TTLs are raised to it.
+        is_loading: whether stored leases or keys remain to be loaded. No entry may be applied until then.
+        visited: the number of leases, keys and queue entries visited so far, for the simulator.
     """
 
     def __init__(
@@ -174,7 +174,7 @@ class Lessor:
         self._timing = Timing()
         self._promotions = 0
         self._unqueued: list[Lease] = []
-        self._inherited = 0  # so many of the first ones in `_unqueued` are from before the promotion
+        self._inherited = 0  # number of leading items in `_unqueued` that predate the promotion
         self._deadlines = Deadlines()
         self._checkpoints = Deadlines()
         self._checkpointing: set[int] = set()
@@ -187,10 +187,10 @@ class Lessor:
     # Loading.
 
     def load(self, attachments: Iterable[tuple[int, bytes]], replaced: Lessor | None = None) -> None:
-        """Prepare to read the stored leases, and to attach keys to them. `load_some` does the work.
+        """Start loading the stored leases and attaching their keys. `load_some` does the work.
 
         Args:
-            replaced: the lessor of the state before a snapshot. Its callbacks wait for this one now.
+            replaced: the lessor that a snapshot has replaced. Its `when_loaded` callbacks move to this one.
         """
         self.is_loading = True
         self._loading = self._read_stored(attachments)
@@ -198,10 +198,10 @@ class Lessor:
             self._load_waiters, replaced._load_waiters = replaced._load_waiters, []
 
     def load_some(self) -> bool:
-        """Read some leases or keys. Return whether there may be more.
+        """Load the next batch of leases or keys. Return whether there may be more.
 
         Raises:
-            LeaseError: a stored lease is malformed, or that of a key is missing.
+            LeaseError: a stored lease is malformed, or a key's lease is missing.
         """
         rows = len(list(islice(self._loading, self._rows_max)))
         self.visited += rows
@@ -294,7 +294,7 @@ class Lessor:
             self.detach(previous, key)
 
     def attach(self, lease_id: int, key: bytes) -> None:
-        """Attach a key to a lease, instead of the one it had."""
+        """Attach a key to a lease, detaching it from any previous lease."""
         lease = self._get(lease_id)
         previous = self.lease_by_key.get(key, NO_LEASE)
         if previous != NO_LEASE:
@@ -316,7 +316,7 @@ class Lessor:
             return
         timing = self._timing
         if self.is_primary and lease.timed_in != timing.promotion:
-            # The deadline must not follow the checkpoint.
+            # Fix the deadline now, because it would otherwise be derived from the new `remaining_ttl`.
             lease.timed_in, lease.stall_mark = timing.promotion, 0.0
             lease.ends_at = timing.resumed_at + lease.next_ttl
         lease.remaining_ttl = remaining
@@ -338,10 +338,10 @@ class Lessor:
         self._call_role_waiters()
 
     def demote(self) -> None:
-        """Become secondary: remove all deadlines and call the callbacks that wait for revocations."""
+        """Stop being primary: clear all deadlines and run the `when_revoked` callbacks."""
         self.is_primary = False
         self._timing.promotion = 0
-        # Freeing the queues would take long. After a promotion, each lease replaces its entries.
+        # Keep the queues, because freeing them is slow. The next promotion reschedules every lease.
         self._unqueued = []
         self._checkpointing.clear()
         for lease_id in list(self._revoke_waiters):
@@ -372,10 +372,10 @@ class Lessor:
         return self._timing.stalls
 
     def expired(self, now: float, limit: int = ROWS_MAX, *, grace_s: float = 0.0) -> list[int]:
-        """Return some leases to revoke, earliest deadline first. Each is returned again after the retry time.
+        """Return up to `limit` leases to revoke, earliest deadline first.
 
-        From then on their renewals are refused. Leases that expired less than `grace_s` ago are left out,
-        because their renewals may have been received but not read.
+        A returned lease can no longer be renewed, and is returned again after the retry time. Leases that
+        expired less than `grace_s` ago are skipped, because a renewal may have arrived but not been read yet.
         """
         if not self.is_primary:
             return []
@@ -392,7 +392,7 @@ class Lessor:
             lease = self._leases[lease_id]
             expires_at = lease.expires_at
             if expires_at > due and not lease.has_expired:
-                # Renewed or extended since it was scheduled. That does not update the queue.
+                # Renewals and extensions do not update the queue, so reschedule the lease now.
                 deadlines.schedule(lease_id, expires_at)
             else:
                 lease.expired_in = self._timing.promotion
@@ -403,11 +403,11 @@ class Lessor:
 
     @property
     def unqueued(self) -> int:
-        """The number of leases that further calls of `expired` have to add to the queue."""
+        """The number of leases that `expired` has not yet added to the deadline queue."""
         return len(self._unqueued)
 
     def may_have_expired(self, before: float) -> bool:
-        """Return whether the queue has further entries with a deadline up to this time."""
+        """Return whether the deadline queue has any entry that is due at or before `before`."""
         return self.is_primary and self._deadlines.has_due(before)
 
     def has_checkpoints_due(self, now: float) -> bool:
@@ -415,7 +415,7 @@ class Lessor:
         return self.is_primary and self._checkpoints.has_due(now)
 
     def checkpoints_due(self, now: float) -> list[tuple[int, int]]:
-        """Return lease id and remaining seconds of some leases whose checkpoint is due."""
+        """Return (lease id, remaining seconds) for the next batch of leases that are due a checkpoint."""
         due: list[tuple[int, int]] = []
         for _ in range(self._rows_max):
             if not self.has_checkpoints_due(now):
@@ -433,11 +433,11 @@ class Lessor:
         return due
 
     def checkpoints_applied(self) -> None:
-        """Note that no checkpoint that `checkpoints_due` has returned is still on its way."""
+        """Record that no checkpoint returned by `checkpoints_due` is still in flight."""
         self._checkpointing.clear()
 
     def has_checkpoint(self, lease: Lease) -> bool:
-        """Return whether the next leader may give the lease less than its TTL."""
+        """Return whether the lease has an applied or in-flight checkpoint of its remaining TTL."""
         return lease.remaining_ttl != 0 or lease.id in self._checkpointing
 
     def when_revoked(self, lease_id: int, done: Callable[[], None]) -> None:
@@ -469,13 +469,14 @@ class Lessor:
             done()
 
     def _queue_some(self, now: float) -> None:
-        """Add leases to the queues: the new ones first, then those from before the promotion."""
+        """Queue the next batch of leases: new ones first, then those that predate the promotion."""
         for _ in range(min(self._rows_max, len(self._unqueued))):
             self.visited += 1
             lease = self._unqueued.pop()
             not_before = 0.0
             if len(self._unqueued) < self._inherited:
-                # A renewal here must not undo the extension: the former leader may confirm a later one.
+                # Keep the promotion's extension even if the lease was renewed here, because the former leader
+                # may still confirm a later renewal.
                 self._inherited -= 1
                 not_before = self._timing.resumed_at + lease.next_ttl
             if self._leases.get(lease.id) is lease:
@@ -494,7 +495,7 @@ class Lessor:
         lease.stall_mark = timing.stalls.mark(now)
 
     def _schedule_checkpoint(self, lease: Lease, now: float) -> None:
-        # Also if the lease expires before that, because a renewal does not schedule a checkpoint.
+        # Schedule it even if the lease would expire first, because a renewal does not schedule one.
         if lease.ttl > self._checkpoint_interval_s:
             self._checkpoints.schedule(lease.id, now + self._checkpoint_interval_s)
 
@@ -503,7 +504,7 @@ class Lessor:
         self._backend.put(Bucket.LEASE, _LEASE_KEY.pack(lease.id), stored.SerializeToString())
 
     def _read_stored(self, attachments: Iterable[tuple[int, bytes]]) -> Iterator[None]:
-        """Yield after each lease and each key."""
+        """Load the stored leases and attach their keys, yielding after each lease and each key."""
         start: bytes | None = b""
         while start is not None:
             rows, start = self._backend.page(Bucket.LEASE, start, None, self._rows_max)

@@ -1,10 +1,10 @@
-"""Counters of a lessor for /metrics. They outlive the lessor, which a snapshot replaces."""
+"""Lease counters for /metrics. They are preserved when a snapshot replaces the lessor."""
 
 from etcdpy.metrics import Histogram, doubling
 
 
 class LeaseMetrics:
-    """Counters since the start of the member. `ttls_s` has the TTLs of the granted leases."""
+    """Lease counters since the member started. `ttls_s` is a histogram of the granted TTLs."""
 
     __slots__ = ("granted", "renewed", "revoked", "ttls_s")
 

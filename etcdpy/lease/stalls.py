@@ -1,26 +1,28 @@
-"""The times in which the leader could not take renewals, and how much of them a lease gets back.
+"""Stalls: periods in which the leader could not process renewals, and the extension that leases get.
 
-A lease remembers the sum of all stalls at its last renewal, so a stall changes no lease.
+Each lease stores the total stall time at its last renewal, so recording a stall does not touch any lease.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-# A check that is later than this was delayed by a stall, not by the usual work.
+# A check that is late by more than this counts as a stall rather than as normal load.
 STALL_MIN_S: Final = 0.05
-# Of twice the TTL, this is left for noticing the end of a lease and applying its revocation.
+# Time reserved for detecting an expiry and applying the revocation, so that a lease ends within twice its
+# TTL.
 REVOCATION_S: Final = 2.0
 _LONGEST_MAX: Final = 16
 
 
 class Stalls:
-    """The stalls since a promotion."""
+    """The stalls since this member's lessor became primary."""
 
     def __init__(self) -> None:
         self._total_s = 0.0
         self._due_at = float("inf")
-        # The stalls that are longer than all later ones, the oldest first: total at its end, and length.
+        # Each stall that is longer than all later ones, oldest first, as (total stall time at its end,
+        # length).
         self._longest: list[tuple[float, float]] = []
 
     def check(self, now: float, next_at: float, blocked_s: float = 0.0) -> None:
@@ -40,14 +42,14 @@ class Stalls:
         longest.append((self._total_s, stall_s))
 
     def mark(self, now: float) -> float:
-        """Return the sum of all stalls until now, including one that the next check will record."""
+        """Return the total stall time so far, including an ongoing stall that is not yet recorded."""
         return self._total_s + self._overdue_s(now)
 
     def extension_s(self, mark: float, ttl: int) -> float:
-        """Return the time that a lease gets for the stalls after `mark`.
+        """Return how much a lease's deadline is extended for the stalls since `mark`.
 
-        It is limited, so that under constant overload a lease ends within twice its TTL. The longest stall
-        always counts in full, because no client could do anything about it.
+        The extension is capped, so that under constant overload a lease ends within twice its TTL. The
+        longest stall always counts in full, because no client could have renewed during it.
         """
         if self._total_s <= mark:
             return 0.0

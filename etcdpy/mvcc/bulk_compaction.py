@@ -1,8 +1,8 @@
-"""Fast path for the main part of a compaction, in the temporary database of a replay.
+"""Fast bulk compaction for the temporary database in which a log is replayed.
 
-A member removes records in short steps, in an order that leaves a usable store after each one, and keeps what
-the hash of the compaction needs. None of that is done here. All records are sorted in temporary files first,
-so each page is written once.
+A live member compacts in short steps, keeps the store usable after each one, and collects digests for the
+compaction's hash. A replay needs none of that. This module first sorts all obsolete records in temporary
+files, so that each page is written only once.
 """
 
 from collections.abc import Callable
@@ -19,13 +19,13 @@ _LINKS: Final = Bucket.LINKS.value
 
 
 def remove_replaced_records(backend: Backend, revision: int, after_step: Callable[[], None]) -> None:
-    """Remove the links up to a compacted revision, and the records that they name.
+    """Remove the links up to a compacted revision, and the replaced records that they point to.
 
-    Tombstones that no link names are left. The compaction that `Compactor.restart` schedules removes them.
+    Tombstones that no link points to remain. The compaction that `Compactor.restart` schedules removes them.
 
     Args:
-        backend: nothing else uses it meanwhile, nor after an error.
-        after_step: called after some thousand removals. It has to flush them from time to time.
+        backend: must not be used concurrently, or after an error.
+        after_step: called after every few thousand removals. It must flush the backend periodically.
 
     Raises:
         OSError: a temporary file cannot be written.

@@ -1,20 +1,22 @@
-"""Compaction: removes old history in small steps.
+"""Compaction: remove old history in small steps.
 
-Compacting at revision C removes all records with a main revision up to C, except the newest one of each key.
-That one is removed too if it is a tombstone older than C. (A tombstone of exactly C stays until the next
-compaction, so that a watch from C still receives it.)
+Compacting at revision C removes all records with a main revision up to C, except the newest record of each
+key. That record is removed too if it is a tombstone older than C. (A tombstone at exactly C stays until the
+next compaction, so that a watch starting at C still receives it.)
 
-Each link up to C names a record that was replaced. Records that were never replaced are not read, so a
-compaction costs what it removes. A tombstone is removed with its own link; those that have none are at the
-revision of the compaction before. The records of a key are removed oldest first, so a snapshot between two
-steps never has a put without the tombstone that followed it.
+Each link (see `key_index`) up to C points to a record that was replaced. Records that were never replaced are
+not read, so the cost of a compaction is proportional to what it removes. A tombstone is removed together with
+its own link. Tombstones without a link are those that the previous compaction kept at its revision. A key's
+records are removed oldest first, so a snapshot taken between two steps never has a put without the tombstone
+that followed it.
 
-Neighbouring links may name records anywhere in the file, and a flush writes each page that has changed. So
-the records of a *window* of links are removed in their own order, which writes a page once for all of them.
+Adjacent links may point to records anywhere in the file, and a flush writes every changed page. Links are
+therefore processed in *windows*, and the records of a window are removed in sorted order, so that each page
+is written once per window.
 
-Readers see the compaction at once; the records are removed in the background. `scheduledCompactRev` is stored
-with the request and `finishedCompactRev` at the end. A link is removed after its record, so a member that
-stops halfway continues with the links that are left.
+Readers see the compaction immediately, while the records are removed in the background. `scheduledCompactRev`
+is stored when the request is applied, and `finishedCompactRev` at the end. A link is removed after its
+record, so a member that stops halfway resumes with the remaining links.
 """
 
 from collections.abc import Iterator
@@ -50,9 +52,9 @@ SCHEDULED: Final = b"scheduledCompactRev"
 FINISHED: Final = b"finishedCompactRev"
 
 NOTHING_COMPACTED: Final = -1
-# A large compaction reads at most so many records for its hash, for each one that it removes.
+# To prepare its hash, a large compaction reads at most this many records per record that it removes.
 TAIL_ROWS_PER_LINK: Final = 8
-# The pages of links whose records are sorted together. With 1,000 links in a page, that takes 18 MB.
+# Maximum pages of links per window (sorted together). With 1,000 links per page, a window takes 18 MB.
 WINDOW_RUNS_MAX: Final = 1024
 
 
@@ -60,9 +62,9 @@ class Compaction:
     """The remaining work of one compaction.
 
     Args:
-        previous: the revision of the compaction that has finished when this one begins.
-        is_resumed: whether it was scheduled before the store was opened. Some records may be gone then, here
-            or at the member whose snapshot was imported, so it has no hash.
+        previous: the revision of the preceding compaction, which finishes before this one starts.
+        is_resumed: whether it was scheduled before the store was opened. This member, or the member that sent
+            the snapshot, may already have removed some records, so a resumed compaction has no hash.
     """
 
     def __init__(
@@ -83,13 +85,13 @@ class Compaction:
         self._is_resumed = is_resumed
         self._hash = CompactionHash(previous, revision)
         self._end = encode_main(revision + 1)
-        self._position: bytes | None = b""  # of the next window in LINKS
+        self._position: bytes | None = b""  # start of the next window in LINKS
         self._rows_max = 1
-        self._digests: list[bytes] = []  # of the current step
+        self._digests: list[bytes] = []  # digests of the records removed in the current step
         self._steps = self._run()
 
     def step(self, limit: int) -> bool:
-        """Read about `limit` rows and remove what they make obsolete; return whether there is more to do."""
+        """Read about `limit` rows and remove the obsolete records. Return whether work remains."""
         self._rows_max = limit
         has_more = next(self._steps, False)
         self._hashes.add_digests(self.revision, self._digests)
@@ -109,14 +111,14 @@ class Compaction:
             self._hashes.add(self._hash)
 
     def _read_tail_if_large(self) -> Iterator[bool]:
-        """Prepare the hash without digests of single records, if there may be too many of them."""
+        """Digest the records since the previous compaction by page, if per-record digests may not fit."""
         links = 0
         position: bytes | None = b""
         while position is not None:
             values, position = self._backend.value_page(_LINKS, position, self._end, self._rows_max)
             links += len(values)
             yield True
-        if 2 * links <= self._hashes.digests_max:  # a link removes a record, and perhaps a tombstone
+        if 2 * links <= self._hashes.digests_max:  # up to two digests per link: record and tombstone
             return
         tail: list[tuple[int, int]] = []
         rows_left = TAIL_ROWS_PER_LINK * links
@@ -130,7 +132,7 @@ class Compaction:
         self._hashes.drop_digests(self.revision)
 
     def _remove_window(self) -> Iterator[bool]:
-        """Remove the next links, and before them the records that they name."""
+        """Process the next window of links: remove the records they point to, then the links."""
         start = self._position
         runs: list[bytes] = []
         while self._position is not None and len(runs) < min(self._rows_max, WINDOW_RUNS_MAX):
@@ -147,11 +149,12 @@ class Compaction:
             yield True
 
     def _remove_replaced(self, records: Iterator[bytes]) -> bool:
-        """Remove the next records. Return whether there were any."""
+        """Remove the next batch of replaced records. Return whether there were any."""
         needs_digests = self._hashes.has_digests(self.revision)
         count = read_bytes = 0
         for record in records:
-            if not (needs_digests or self._is_resumed or is_tombstone(record)):  # it cannot be gone already
+            # It must exist, so skip the read
+            if not (needs_digests or self._is_resumed or is_tombstone(record)):
                 self._remove(record)
             elif (data := self._backend.get(_KEY, record)) is not None:
                 read_bytes += len(data)
@@ -164,7 +167,7 @@ class Compaction:
         return count > 0
 
     def _remove_links(self, start: bytes, end: bytes) -> bytes | None:
-        """Remove the next links with their tombstones. Return the start of the next step, None at the end."""
+        """Remove a page of links and their tombstones. Return the next position, or None at the end."""
         backend = self._backend
         links, position = backend.page(_LINKS, start, end, self._rows_max)
         kept_tombstones = encode_main(self.revision)
@@ -181,10 +184,10 @@ class Compaction:
         return position
 
     def _remove_unlinked_tombstones(self) -> Iterator[bool]:
-        """Remove the tombstones that the compaction before has kept.
+        """Remove the tombstones that the previous compaction kept.
 
-        A store that was imported in the middle of a compaction has others: it has no link for a tombstone
-        whose put was gone already.
+        A store imported in the middle of a compaction has more such tombstones, because the import creates no
+        link for a tombstone whose put was already removed.
         """
         start = encode_main(max(self._previous, 0))
         end = encode_main(self.revision if self._is_resumed else self._previous + 1)
@@ -195,11 +198,11 @@ class Compaction:
             yield True
 
     def _find_survivor(self) -> Iterator[bool]:
-        """Note for the hash whether anything is left up to the compacted revision."""
+        """Record, for the hash, whether any record up to the compacted revision survives."""
         for rows in record_pages(self._backend, b"", self._end, self._rows_max):
             for record, data in rows:
                 self._hash.leaves_records = True
-                if data and not is_tombstone(record):  # the record by which a restore bumps is empty
+                if data and not is_tombstone(record):  # a restore's revision bump is an empty record
                     self._hash.leaves_keys = True
                     return
             yield True
@@ -216,10 +219,10 @@ class Compaction:
 
 
 class ReadHold:
-    """Keeps compactions from removing records that a read in several steps still needs.
+    """Prevents compactions from removing records that a multi-step read still needs.
 
-    No compaction at a revision above `revision` removes anything until `release` is called. If that takes too
-    long, `Compactor.break_holds` sets `is_broken`, and the read fails.
+    A compaction above `revision` removes nothing until `release` is called. If the read takes too long,
+    `Compactor.break_holds` sets `is_broken` and the read fails.
     """
 
     __slots__ = ("_holds", "is_broken", "revision")
@@ -238,11 +241,11 @@ class Compactor:
     """The scheduled, running and finished compactions of one store.
 
     Attributes:
-        revision: the oldest revision that readers may use, -1 if nothing was compacted.
-        finished_revision: the revision of the last compaction that has removed its records.
-        is_pending: whether `step` has work.
-        hashes: those of the last compactions.
-        pauses: the number of snapshots that read the records. While there is one, `step` changes nothing.
+        revision: the oldest readable revision, or -1 if nothing was compacted.
+        finished_revision: the revision of the last compaction that has finished removing its records.
+        is_pending: whether `step` has work to do.
+        hashes: the hashes of recent compactions.
+        pauses: the number of snapshots that are reading the records. `step` does nothing until it is zero.
     """
 
     def __init__(self, backend: Backend, metrics: StoreMetrics) -> None:
@@ -255,7 +258,7 @@ class Compactor:
         self._holds: set[ReadHold] = set()
         self.pauses = 0
         self.is_pending = self.revision > self.finished_revision
-        self.restart()  # continues a compaction that was interrupted
+        self.restart()  # resume an interrupted compaction
 
     def schedule(self, revision: int) -> None:
         previous = self.revision
@@ -266,13 +269,13 @@ class Compactor:
         self._backend.put(Bucket.META, SCHEDULED, encode_revision(revision))
 
     def restart(self) -> None:
-        """Replace the unfinished compactions by one at the newest of their revisions, without a hash."""
+        """Merge all unfinished compactions into one at the newest revision. It will have no hash."""
         if self.is_pending:
             self._waiting = []
             self._add(self.revision, self.finished_revision, is_resumed=True)
 
     def hold(self, revision: int) -> ReadHold:
-        """Keep all records that reads at `revision` or later need."""
+        """Return a hold that preserves all records needed by reads at `revision` or later."""
         return ReadHold(self._holds, revision)
 
     @property
@@ -284,14 +287,14 @@ class Compactor:
         return any(hold.revision < revision for hold in self._holds)
 
     def break_holds(self) -> None:
-        """Let the next compaction continue. The reads that it has waited for fail."""
+        """Unblock the next compaction by failing the reads that are holding it up."""
         revision = self._waiting[0].revision
         for hold in [hold for hold in self._holds if hold.revision < revision]:
             hold.is_broken = True
             hold.release()
 
     def step(self, limit: int = 1000) -> bool:
-        """Read about `limit` rows, none while the compaction is held; return whether work remains."""
+        """Compact about `limit` rows, unless paused or held by a read. Return whether work remains."""
         if self.pauses:
             return self.is_pending
         if self._waiting and not self.is_held and not self._waiting[0].step(limit):
@@ -321,7 +324,7 @@ class Compactor:
 
 
 def _pack_sorted(records: list[bytes]) -> bytes:
-    """Return keys of KEY in order, each with a zero byte in place of a missing tombstone mark."""
+    """Sort and concatenate record keys, padding those without a tombstone mark with a zero byte."""
     return b"".join(sorted([record.ljust(TOMBSTONE_BYTES, b"\x00") for record in records]))
 
 

@@ -1,17 +1,17 @@
-"""The hashes of compactions, computed when they are first requested.
+"""Hashes of compactions, computed lazily on the first request.
 
-The hash of a compaction at revision C after one at P covers the records up to C that survive it, and the
-records after P that it removes. It is reported with the compacted revision P. Members compare these hashes,
-so any other value for the same P and C would raise the CORRUPT alarm.
+For a compaction at revision C that follows one at P, the hash covers the surviving records up to C and the
+removed records after P. It is reported with P as the compacted revision. Members compare these hashes, so any
+other value for the same P and C would raise the CORRUPT alarm.
 
-etcd computes the hash while its compaction reads all records. Ours reads only those that it removes, and
-keeps a *digest* of each: revision, length and CRC. A CRC can be continued over bytes of which only these are
-known. So the hash can be computed later, from the records that are still stored and the digests of those
-removed since.
+etcd computes the hash during the compaction, which reads all records. Our compaction reads only the records
+that it removes, and keeps a *digest* of each: revision, length and CRC. A CRC can be extended over a block of
+bytes given only the block's length and CRC. The hash can therefore be computed later, from the records that
+are still stored and the digests of the removed ones.
 
-Digests are limited in memory. A compaction that would have too many first reads all records after P, its
-*tail*, and keeps one digest for each page. Its own hash then needs no others. Older hashes are lost unless
-they were computed, as they are after a restart.
+The memory for digests is limited. A compaction that would exceed the limit first reads all records after P
+(its *tail*) and keeps one digest per page, which is enough for its own hash. Older hashes that were not yet
+computed are then lost. A restart loses all hashes.
 """
 
 from bisect import bisect_left
@@ -34,25 +34,26 @@ if TYPE_CHECKING:
     from etcdpy.mvcc.compaction import ReadHold
 
 HASHES_MAX: Final = 10
-# They take 13 MB.
+# Maximum number of digests in memory (13 MB).
 DIGESTS_MAX: Final = 500_000
-# The digests of one step are a sorted *run*. It counts as at least so many, which limits the runs to merge.
+# Each step's digests form a sorted *run*. A run counts as at least this many digests, which bounds the number
+# of runs to merge.
 RUN_DIGESTS_MIN: Final = 64
 
-# The key of a record, with a zero byte in place of a missing tombstone mark; its length; its CRC.
+# Digest layout: record key (zero-padded if it has no tombstone mark), record length, record CRC.
 _DIGEST: Final = Struct(">18sII")
 _DIGEST_BYTES: Final = _DIGEST.size
 
 
 class CompactionHash:
-    """The hash of one compaction, or what is needed to compute it.
+    """The hash of one compaction, or the data needed to compute it.
 
     Attributes:
-        previous: the compacted revision before it.
+        previous: the revision of the preceding compaction.
         value: the hash, once it is computed.
         tail: length and CRC of each page of records after `previous`, if the compaction has read them.
         leaves_records: whether any record up to `revision` has survived.
-        leaves_keys: whether any of them is not a tombstone.
+        leaves_keys: whether any surviving record is not a tombstone.
     """
 
     def __init__(self, previous: int, revision: int) -> None:
@@ -65,14 +66,14 @@ class CompactionHash:
 
 
 class CompactionHashes:
-    """The hashes of the last compactions, and the digests of the records that these have removed."""
+    """The hashes of recent compactions, and the digests of the records that they removed."""
 
     def __init__(self) -> None:
         self.digests_max = DIGESTS_MAX
         self._hashes: dict[int, CompactionHash] = {}  # by revision, in ascending order
-        self._runs: deque[tuple[int, bytes]] = deque()  # each with the revision of its compaction
+        self._runs: deque[tuple[int, bytes]] = deque()  # (compaction revision, sorted digests)
         self._digests = 0
-        self._dropped_revision = -1  # compactions up to this one have no digests
+        self._dropped_revision = -1  # compactions up to this revision have no digests
 
     def find(self, revision: int) -> CompactionHash | None:
         """Return the hash of the compaction at exactly this revision, if it is known or can be computed."""
@@ -89,10 +90,10 @@ class CompactionHashes:
 
     @property
     def comparable_revisions(self) -> list[int]:
-        """The revisions whose hashes can be compared with those of other members, oldest first.
+        """The revisions whose hashes can be compared with other members' hashes, oldest first.
 
-        Compactions that left no key are missing: a member that has not applied the compaction yet computes
-        another hash, because by etcd's rules it then includes the deleted records.
+        Compactions that left no key are excluded. For those, a member that has not yet applied the compaction
+        computes a different hash, because by etcd's rules it includes the deleted records.
         """
         return [
             revision
@@ -128,7 +129,7 @@ class CompactionHashes:
             self._digests -= _weight(self._runs.popleft()[1])
 
     def digests_for(self, wanted: CompactionHash) -> Iterator[bytes]:
-        """Return the digests that a hash covers in order, followed by some of later revisions."""
+        """Return the digests that a hash covers in order, followed by any from later revisions."""
         # If nothing survives, etcd includes the older records too, except the tombstones at `previous`.
         own_start = encode_main(wanted.previous + 1) if wanted.leaves_records else b""
         runs = [
@@ -140,7 +141,7 @@ class CompactionHashes:
 
 
 class CompactionHashJob:
-    """Computes the hash of a finished compaction. `hold` keeps later ones from removing records meanwhile."""
+    """Computes the hash of a finished compaction, while `hold` blocks later compactions."""
 
     def __init__(
         self,
@@ -188,7 +189,7 @@ class CompactionHashJob:
         wanted.value = self._value
 
     def _add_with_digests(self, rows: list[Row], end: bytes) -> Iterator[bool]:
-        """Add stored records, and at their places the removed ones before `end`."""
+        """Extend the hash with `rows`, interleaved in order with the digests of removed records."""
         added = step_digests = step_bytes = 0
         while self._digest and self._digest < end:
             record, length, crc = _DIGEST.unpack(self._digest)
@@ -208,20 +209,20 @@ class CompactionHashJob:
 
 
 def record_digest(record: bytes, data: bytes) -> bytes:
-    """Return what a hash needs of a record. Digests sort in the order of their records."""
+    """Return a record's digest: its key, length and CRC. Digests sort in record order."""
     return _DIGEST.pack(record, len(record) + len(data), extend(0, record + data))
 
 
 def page_digest(rows: list[Row]) -> tuple[int, int]:
-    """Return length and CRC of successive records."""
+    """Return the total length and the CRC of consecutive records."""
     data = joined(rows)
     return len(data), extend(0, data)
 
 
 def _extend_by_digest(value: int, length: int, crc: int) -> int:
-    """Continue a CRC over bytes that have this length and this CRC of their own.
+    """Extend the CRC `value` over a block of bytes, given only the block's length and its own CRC.
 
-    A CRC is linear: the start value changes the result in the same way for all bytes of one length.
+    This works because a CRC is linear: the start value has the same effect on all blocks of one length.
     """
     zeros = bytes(length)
     extended: int = extend(value, zeros) ^ extend(0, zeros) ^ crc

@@ -2,15 +2,15 @@
 
 
 class MvccError(Exception):
-    """Base of the errors of the store."""
+    """Base class of the store's errors."""
 
 
 class Compacted(MvccError):
-    """The requested revision is older than the remaining history."""
+    """The requested revision has been compacted."""
 
 
 class FutureRevision(MvccError):
-    """The requested revision is higher than the store's."""
+    """The requested revision is higher than the store's current revision."""
 
 
 class CorruptStore(MvccError):

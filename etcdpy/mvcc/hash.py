@@ -1,11 +1,11 @@
-"""Hashes by which members compare their data.
+"""Hashes that members use to compare their data.
 
-`HashKV` at revision R is the CRC-32C of the records of the KEY bucket up to R. Of the records up to the
-compacted revision, which a member may have removed already or not, only those count that are needed to read
-at R (the *keep set*). So two members with equal histories have equal hashes, whatever the progress of their
-compactions.
+`HashKV` at revision R is the CRC-32C of the records in the KEY bucket up to R. Records up to the compacted
+revision may or may not have been removed yet, so they are included only if a read at R needs them (the *keep
+set*). Two members with equal histories therefore have equal hashes, however far their compactions have
+progressed.
 
-A hash reads all stored records, in steps between which the event loop serves requests.
+A hash reads all stored records. It runs in steps, and the event loop serves requests in between.
 """
 
 from collections.abc import Iterator
@@ -28,16 +28,16 @@ T_co = TypeVar("T_co", covariant=True)
 
 _INDEX: Final = Bucket.INDEX.value
 
-# Records read in one step, which takes about a millisecond. They are fewer if their values are large.
+# Maximum records per step, which takes about a millisecond. A step reads fewer if the values are large.
 STEP_ROWS: Final = 512
 
-# Differs between members with the same data.
+# This META key is not hashed, because it can differ between members with the same data.
 STORAGE_VERSION: Final = b"storageVersion"
 _NOT_HASHED: Final = frozenset({CONSISTENT_INDEX, TERM, STORAGE_VERSION})
 
 
 class HashKV(NamedTuple):
-    """A hash of the records up to `revision`, computed when `compact_revision` was compacted."""
+    """The hash of the records up to `revision`, with the store's compacted revision at the time."""
 
     hash: int
     compact_revision: int
@@ -45,31 +45,31 @@ class HashKV(NamedTuple):
 
 
 def hash_bucket_name(bucket: Bucket) -> int:
-    """Return the hash of a bucket's name, with which the hash of its records begins."""
+    """Return the CRC of a bucket's name, which seeds the hash of its records."""
     value: int = extend(0, NAMES[bucket])
     return value
 
 
 def joined(rows: list[Row]) -> bytes:
-    """Return the bytes of successive rows that a hash covers."""
+    """Concatenate the keys and values of `rows`, which are the bytes that a hash covers."""
     return b"".join([part for row in rows for part in row])
 
 
 class KeepSet:
-    """The records needed to read at one revision: the newest one of each key, unless it is a tombstone."""
+    """The records needed to read at one revision: each key's newest record, unless it is a tombstone."""
 
     def __init__(self, rows: Backend, revision: int) -> None:
         self._rows = rows
         self._revision = revision
-        self._position: bytes | None = b""  # of `search`
+        self._position: bytes | None = b""  # where `search` continues
         self.is_empty = True
-        """Known after `search`. If the set is empty, etcd includes every record in the hash."""
+        """Valid once `search` has finished. If the set is empty, etcd hashes every record."""
 
     def flags(self, records: list[Row]) -> list[bool]:
         """Return for each record whether it is in the set. No record may be newer than the revision."""
         newest = self._rows.get_many(_INDEX, [key_of(data) for _, data in records])
         return [
-            # Most records are the newest of their key and no tombstones, whose record keys are longer.
+            # Fast path for a key's newest record. Tombstones never match, as their keys are longer.
             (entry is not None and entry[:REVISION_BYTES] == row[0]) or self._keeps(row[0], entry)
             for row, entry in zip(records, newest, strict=True)
         ]
@@ -78,7 +78,7 @@ class KeepSet:
         if is_tombstone(record):
             return False
         if newest is None:
-            # The record by which a restore raises the revision has no key and is never replaced.
+            # The record that a restore writes to bump the revision has no key and is never replaced.
             return True
         entry = entry_at(self._rows, newest, self._revision)
         return entry is None or entry[:REVISION_BYTES] == record[:REVISION_BYTES]
@@ -106,7 +106,7 @@ class RecordHash:
         self._keep = keep
 
     def prepare(self, rows_max: int) -> bool:
-        """Do a step of the work that comes before the first `add`. Return whether there is more of it."""
+        """Run one step of the setup that must precede `add`. Return whether more steps remain."""
         return self._compact_revision > 0 and self._keep.search(rows_max)
 
     def add(self, rows: list[Row]) -> None:
@@ -135,7 +135,7 @@ class HashJob(Protocol[T_co]):
         """Do the next step; return whether there is more to do."""
 
     def close(self) -> None:
-        """Release what the job holds, finished or not."""
+        """Release the job's resources, whether or not it has finished."""
 
 
 def run_job(job: HashJob[T]) -> T:
@@ -182,7 +182,7 @@ class HashKVJob:
 
 
 class HashAllJob:
-    """Computes the hash of Maintenance.Hash: all of etcd's buckets in one view of the database."""
+    """Computes the hash for the Maintenance.Hash RPC: all of etcd's buckets, from one database view."""
 
     def __init__(self, view: Reader) -> None:
         self._view = view

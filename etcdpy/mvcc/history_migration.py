@@ -1,10 +1,10 @@
-"""Conversion of databases from early versions of etcdpy, which stored old revisions in another bucket.
+"""Migrate databases from early etcdpy versions, which kept old revisions in the HISTORY bucket.
 
-The rows of HISTORY become LINKS (`mvcc.key_index`) when such a database is opened. HISTORY had each
-replaced entry under its user key (or the digest of a long one) and its revision. Rows of one key are
-neighbours, oldest first. Each of them was replaced by the next one, the last by the entry in INDEX. A row
-is deleted in the batch that stores its link, so a member that stops on the way continues with the remaining
-rows. A million rows take some seconds, once.
+When such a database is opened, the rows of HISTORY are converted to LINKS (see `mvcc.key_index`). HISTORY
+stored each replaced index entry under its user key (or the digest of a long key) and its revision. The rows
+of one key are adjacent, oldest first. Each was replaced by the next row, and the last by the entry in INDEX.
+A row is deleted in the same batch that stores its link, so an interrupted migration resumes with the
+remaining rows. Migrating a million rows takes a few seconds.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -54,9 +54,10 @@ def _migrate_row(
 
 
 def _newest_entry(backend: "Backend", entry: bytes) -> bytes | None:
-    """Return the entry in INDEX of the key that an older entry belongs to.
+    """Return the newest index entry of the key that an older `entry` belongs to.
 
-    The key is in the record of the older entry. If that was compacted, so was every link to it: None.
+    The key is read from the older entry's record. Return None if that record was compacted, because all links
+    to it were then compacted too.
     """
     revision = entry[:REVISION_BYTES]
     data = backend.get(_KEY, revision + TOMBSTONE_MARK if len(entry) == TOMBSTONE_BYTES else revision)

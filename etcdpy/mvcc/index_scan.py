@@ -1,7 +1,7 @@
-"""Scans the key index at a fixed revision, in pages, while the store keeps changing.
+"""Scan the key index at a fixed revision, in pages, while the store keeps changing.
 
-The rows of INDEX are the keys in order. Each page is read from the current store, so nothing of the database
-stays open between two pages. From an entry that is too new, links lead back to the revision of the scan.
+INDEX has one row per key, in key order. Each page is read from the current store, so no transaction or cursor
+stays open between pages. If an entry is newer than the scan's revision, the scan follows its links back.
 """
 
 from typing import Final
@@ -14,27 +14,28 @@ _INDEX: Final = Bucket.INDEX.value
 
 # etcd's range_end for all keys from `key` on.
 OPEN_END: Final = b"\x00"
-# A page is read whole even if the range ends in it. So a scan of unknown length begins with small ones.
+# Number of small pages with which a scan of unknown length starts, because a page is read in full even if the
+# range ends inside it.
 SMALL_PAGES: Final = 4
 
 
 def range_bound(key: bytes, range_end: bytes) -> bytes | None:
-    """Return the end of a request's range for the backend. A range_end up to the key gives an empty range."""
+    """Convert a request's range_end to a backend end key, or None if open. An inverted range is empty."""
     if not range_end:
         return key + AFTER
     return None if range_end == OPEN_END else max(key, range_end)
 
 
 class IndexScan:
-    """The keys of [start, end) that were live before an encoded revision, with their entries at that time.
+    """Scans the keys in [start, end) that were live just before the encoded revision `before`.
 
     Args:
-        with_keys: whether to read the keys too, which takes twice as long.
-        first_rows: the size of the first page. Later ones grow, because most ranges are short.
+        with_keys: whether to return the keys as well as their index entries, which takes twice as long.
+        first_rows: the size of the first page. Pages start small and grow, because most ranges are short.
 
     Attributes:
-        position: the start of the next page, None after the last one.
-        rows: the rows that the last `read` has visited, tombstones and links included.
+        position: the start of the next page, or None after the last page.
+        rows: the number of rows that the last `read` visited, including tombstones and links.
     """
 
     __slots__ = (
@@ -65,7 +66,7 @@ class IndexScan:
         self._with_keys = with_keys
         self._page_rows = first_rows or PIECE_ROWS_MIN
         self._small_pages = 0 if first_rows else SMALL_PAGES
-        # The rest of a page whose links have not been followed yet.
+        # The unprocessed rest of the current page, whose links still have to be followed.
         self._keys: list[bytes] = []
         self._entries: list[bytes] = []
         self.position: bytes | None = None if start == end else start
@@ -81,10 +82,10 @@ class IndexScan:
         return self.position is None and not self._entries
 
     def read(self, rows_max: int, now: bytes) -> tuple[list[bytes], list[bytes]]:
-        """Visit at most about `rows_max` rows. Return the keys (if requested) and entries of live ones.
+        """Visit up to about `rows_max` rows. Return the live keys (if requested) and their entries.
 
         Args:
-            now: `Store.next_revision`. If that is the revision of the scan, no entry is too new.
+            now: `Store.next_revision`. If it equals the scan's revision, no links need to be followed.
         """
         self.rows = 0
         if not self._entries:
@@ -102,7 +103,7 @@ class IndexScan:
         if start is None:
             return [], []
         keys: list[bytes] = []
-        # Reading only the values is faster, except for a short range, whose end only the keys show.
+        # Reading only values is faster, except for short ranges, where the keys are needed to find the end.
         if self._with_keys or size <= PIECE_ROWS_MIN:
             rows, self.position = self._backend.page(_INDEX, start, end, size)
             entries = [row[1] for row in rows]
@@ -110,7 +111,7 @@ class IndexScan:
                 keys = [row[0] for row in rows]
         else:
             entries, self.position = self._backend.value_page(_INDEX, start, end, size)
-        # A page is shorter than its size if it had rows whose removal is not flushed yet.
+        # Count a full page even if unflushed deletions have shortened it.
         self.rows = max(len(entries), 1 if self.position is None else size)
         return keys, entries
 

@@ -1,12 +1,13 @@
-"""Interval tree: finds the ranges that contain a key.
+"""Interval tree that finds the ranges containing a key.
 
-A put has to find its watchers among thousands of distinct ranges within microseconds, and watches come and go
-all the time, so neither a scan nor an index that is rebuilt on change is fast enough. The tree is a treap of
-half-open intervals in which each node has the largest end of its subtree. Random priorities keep it balanced.
-They come from Python's keyed hash, so that clients cannot choose ranges that unbalance the tree. Results are
-ordered by start and end and do not depend on the shape.
+A put has to find its watchers among thousands of distinct ranges within microseconds. Watches are added and
+removed constantly, so neither a scan nor an index that is rebuilt on each change is fast enough. The tree is
+a treap of half-open intervals, in which each node stores the largest end in its subtree. Random priorities
+keep it balanced. They come from Python's keyed hash, so clients cannot choose ranges that unbalance the tree.
+Results are ordered by start and end, and do not depend on the tree's shape.
 
-Ends are compared as `b"\\0" + end`, and an open end is `b"\\1"`, so that one comparison covers both.
+An end is stored with a leading zero byte, and an open end as the single byte 1, so that one comparison
+handles both.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ class _Node(Generic[V]):
 
 
 class IntervalTree(Generic[V]):
-    """Values by interval [start, range_end). With a range_end of `\\0` the interval has no end."""
+    """Maps intervals [start, range_end) to values. A range_end of `OPEN_END` means no upper bound."""
 
     def __init__(self) -> None:
         self._root: _Node[V] | None = None

@@ -1,16 +1,18 @@
-"""Counts the live keys of a range without reading them.
+"""Count the live keys in a range without reading them.
 
-Every response to a range has the number of keys in the whole range, even if a limit leaves most of them out.
-Everything runs on one thread, so reading a million keys for a page of five hundred would delay all clients.
+Every Range response includes the number of keys in the whole range, even if a limit omits most of them.
+Everything runs on one thread, so reading a million keys to return a page of five hundred would delay all
+clients.
 
-The key space is divided into segments, and the number of live keys is stored for each: in memory in two
-lists, in the bucket COUNTS under the first key of the segment. A put that creates a key and a delete change
-one number. `RangeCount` adds up the segments inside a range and reads only the two at its ends. A segment
-that grows too large is split; an empty one is joined to the one before it. Memory also has the sum of each
-*group* of successive segments, so that a range of 100,000 segments is added up from some hundred numbers.
+The key space is divided into *segments*, and the number of live keys in each is stored in memory and in the
+COUNTS bucket, under the segment's first key. Creating or deleting a key updates one count. `RangeCount` adds
+up the segments inside a range and scans only the two partial segments at its ends. A segment that grows too
+large is split, and an empty one is merged into its predecessor. Memory also holds the sum of each *group* of
+consecutive segments, so that a range of 100,000 segments needs only a few hundred additions.
 
-A segment may have any number of tombstones, so the search for its middle is spread over the puts that create
-keys in it. The borders of segments therefore differ between members, whose compactions differ. Sums do not.
+A segment may contain any number of tombstones, so the search for its midpoint is spread over the puts that
+create keys in it. Because members compact at different times, their segment boundaries differ, but their
+totals do not.
 """
 
 from bisect import bisect_left, bisect_right
@@ -23,14 +25,14 @@ from etcdpy.mvcc.key_index import TOMBSTONE_BYTES
 _INDEX: Final = Bucket.INDEX.value
 _COUNTS: Final = Bucket.COUNTS.value
 
-# Reading one segment takes a quarter of a millisecond, and ten million keys make ten thousand segments.
+# Keys at which a segment is split. Reading a segment takes 0.25 ms, and ten million keys need ten thousand.
 SEGMENT_KEYS_MAX: Final = 2048
-# Each new key of a segment that is too large continues the search for its middle by this share of its size.
+# Each key created in an oversized segment advances the midpoint search by 1/SEARCH_STEPS of the segment size.
 SEARCH_STEPS: Final = 64
-# A group has this share of `segment_keys_max` as segments: 256.
+# A group has `segment_keys_max // GROUP_DIVISOR` segments: 256 by default.
 GROUP_DIVISOR: Final = 8
 
-# Stands before the start of a segment in the bucket, because the first segment starts at the empty key.
+# Prefix of each row key in COUNTS, needed because the first segment starts at the empty key.
 _PREFIX: Final = b"\x00"
 _COUNT_BYTES: Final = 8
 
@@ -41,7 +43,7 @@ def count_row(start: bytes, keys: int) -> tuple[bytes, bytes]:
 
 
 class _Search:
-    """The progress of a split: its segment has `keys` live keys before `position`."""
+    """State of the search for a segment's midpoint: `keys` live keys lie before `position`."""
 
     def __init__(self, position: bytes) -> None:
         self.position = position
@@ -57,7 +59,7 @@ class KeyCounts:
         self._starts: list[bytes] = []
         self._counts: list[int] = []
         self._other_view: tuple[list[bytes], list[int], list[int]] = [], [], []
-        self._searches: dict[bytes, _Search] = {}  # by the start of their segments
+        self._searches: dict[bytes, _Search] = {}  # keyed by segment start
         for row, data in backend.items(_COUNTS):
             if len(data) != _COUNT_BYTES:
                 raise CorruptStore(f"a count of {len(data)} bytes")
@@ -77,17 +79,17 @@ class KeyCounts:
         return len(self._starts)
 
     def begin_staging(self) -> None:
-        """Keep the present counts as a second view (`Store.begin_staging`)."""
+        """Copy the current counts into a second view (see `Store.begin_staging`)."""
         self._other_view = list(self._starts), list(self._counts), list(self._sums)
 
     def switch_view(self) -> None:
-        """Continue with the other view."""
+        """Switch between the staged and the public counts."""
         current = self._starts, self._counts, self._sums
         self._starts, self._counts, self._sums = self._other_view
         self._other_view = current
 
     def add(self, key: bytes) -> None:
-        """Count a key that was created. It has to be in the index already."""
+        """Count a newly created key, which must already be in the index."""
         segment = bisect_right(self._starts, key) - 1
         self._counts[segment] += 1
         self._sums[segment // self._group_segments] += 1
@@ -98,7 +100,7 @@ class KeyCounts:
             self._continue_split(segment)
 
     def remove(self, key: bytes) -> None:
-        """Discount a key that was deleted."""
+        """Subtract a deleted key from its segment's count."""
         segment = bisect_right(self._starts, key) - 1
         self._counts[segment] -= 1
         self._sums[segment // self._group_segments] -= 1
@@ -118,9 +120,9 @@ class KeyCounts:
             self._store(segment)
 
     def whole_segments(self, start: bytes, end: bytes | None) -> tuple[int, bytes, bytes | None]:
-        """Return live keys, start and end of all segments that are completely inside [start, end).
+        """Return (live keys, start, end) for the run of segments that lie entirely inside [start, end).
 
-        Start and end are equal if there is none.
+        The returned start and end are equal if there is no such segment.
         """
         starts = self._starts
         first = bisect_left(starts, start)
@@ -134,7 +136,7 @@ class KeyCounts:
         return sum(self._sums[:group]) + sum(self._counts[group * self._group_segments : segment])
 
     def _move_to(self, group: int, keys: int) -> None:
-        """Move keys to a group from the one before it, because the segments have shifted by one place."""
+        """Shift a count of `keys` from the previous group to `group`, after segments were renumbered."""
         if group == len(self._sums):
             self._sums.append(0)
         self._sums[group - 1] -= keys
@@ -153,7 +155,7 @@ class KeyCounts:
             search.keys += change
 
     def _continue_split(self, segment: int) -> None:
-        """Read the next rows of a segment, and split it if its middle is among them."""
+        """Scan the next rows of an oversized segment, and split it if they include its midpoint."""
         start = self._starts[segment]
         search = self._searches.pop(start, None) or _Search(start)
         rows_max = max(self._segment_keys_max // SEARCH_STEPS, 2)
@@ -164,7 +166,7 @@ class KeyCounts:
                     self._split(segment, key, search.keys)
                     return
                 search.keys += 1
-        # If new keys before the position have moved the middle there, the next search starts again.
+        # If the scan hit the end, new keys moved the midpoint before `position`, and the search restarts.
         if position is not None:
             search.position = position
             self._searches[start] = search
@@ -181,7 +183,7 @@ class KeyCounts:
         self._store(segment + 1)
 
     def _build(self) -> None:
-        """Count the keys of a store without counts, because it is new or was just imported."""
+        """Compute the counts from the index, for a store that is new or was just imported."""
         self._starts, self._counts = [b""], [0]
         for rows in self._backend.pieces(_INDEX, b"", None):
             for key, entry in rows:

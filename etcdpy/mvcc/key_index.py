@@ -1,22 +1,22 @@
-"""The key index: finds the newest revision of each key, and from there the older ones.
+"""The key index, which finds the newest revision of each key, and from there the older ones.
 
-INDEX maps each key that has any revision left to its newest *entry*: the revision, then create_revision and
-version (and the lease if there is one), or `t` for a tombstone. Puts, compares, counts and reads at the
-current revision need nothing else, and a range of n keys is n neighbouring rows.
+INDEX maps each key that has any revision left to its newest *entry*. An entry is the revision followed by
+create_revision, version and any lease, or followed by `t` for a tombstone. Puts, compares, counts and reads
+at the current revision need nothing else, and a range of n keys is n adjacent rows.
 
-LINKS leads from a revision to the entry that it replaced. Rows are only added at the end, in the order of
-revisions; a table ordered by key would have one page to copy for each put. A compaction drops all rows up to
-its revision, because no read at or after it needs them.
+LINKS maps a revision to the entry that it replaced. Its rows are appended in revision order; a table ordered
+by key would instead copy one page for each put. A compaction drops all rows up to its revision, because no
+read at or after that revision needs them.
 
-Links are a skip list. The revisions of a key have a *depth*: 1, 2, 3, ... The row of an even depth d also has
-the revision of depth d & (d - 1), which is d without its lowest bit, unless that is 0. A look-up takes this
-jump if it does not lead too far back, otherwise one step, so it needs about the squared logarithm of the
-number of versions. The jump for a new revision is found with as many look-ups as its depth has zeros at the
-end: one on average, none up to depth 4. The depth equals the version of a key that was never deleted, so most
-entries do not store it. After a compaction links may lead to revisions that are gone; only a look-up of a
-revision before the compacted one would follow them.
+The links of a key form a skip list. Its revisions are numbered by *depth*: 1, 2, 3, ... The row of an even
+depth d also stores a *jump* to the revision of depth d & (d - 1), which is d without its lowest set bit,
+unless that is 0. A lookup takes the jump if it does not overshoot, and otherwise goes back one step, so it
+needs about log(n)^2 reads for n versions. Finding the jump for a new revision takes one read per trailing
+zero bit of its depth: one on average, and none up to depth 4. For a key that was never deleted, the depth
+equals the version, so most entries do not store it. After a compaction, links may point to removed revisions,
+but only a lookup below the compacted revision would follow them.
 
-ATTACHMENTS has the keys of each lease, so that a member can start without reading all keys to find them.
+ATTACHMENTS lists the keys of each lease, so that a member can start without scanning all keys.
 """
 
 from collections.abc import Iterator
@@ -28,8 +28,8 @@ from etcdpy.backend import Backend, Bucket
 from etcdpy.mvcc.records import REVISION_BYTES, encode_key_value, encode_main, main_of
 from etcdpy.wire.integers import read_u64
 
-# The length of an entry tells its kind. Entries of live keys whose depth is not their version have the depth
-# in DEPTH_BYTES more.
+# An entry's length identifies its kind. A live entry whose depth differs from its version has DEPTH_BYTES
+# extra bytes that hold the depth.
 TOMBSTONE_BYTES: Final = REVISION_BYTES + 1
 LIVE_BYTES: Final = REVISION_BYTES + 16
 LEASED_BYTES: Final = LIVE_BYTES + 8
@@ -41,7 +41,7 @@ _ENTRY_BYTES: Final = (
     LEASED_BYTES,
     LEASED_BYTES + DEPTH_BYTES,
 )
-# Rows of LINKS with a jump have the length of an entry and a revision; no entry is as long.
+# Lengths of LINKS rows that have a jump (an entry plus a revision). No plain entry has any of these lengths.
 _WITH_JUMP: Final = frozenset(size + REVISION_BYTES for size in _ENTRY_BYTES)
 assert _WITH_JUMP.isdisjoint(_ENTRY_BYTES), _WITH_JUMP
 
@@ -57,7 +57,7 @@ Row = tuple[bytes, bytes]
 
 
 class Rows(Protocol):
-    """The reads that a look-up needs, of the live backend or of a fixed view of it."""
+    """The read methods that index lookups need, provided by both `Backend` and a `Reader` view."""
 
     def get(self, bucket: int, key: bytes) -> bytes | None: ...
 
@@ -118,13 +118,13 @@ def decode_meta(entry: bytes) -> KeyMeta:
 
 
 def encode_without_value(key: bytes, entry: bytes, with_lease: bool = False) -> bytes:
-    """Encode the KeyValue for a request with `keys_only`. As in etcd 3.7, it usually has no lease."""
+    """Encode the KeyValue for a `keys_only` request. As in etcd 3.7, the lease is omitted by default."""
     create_revision, version, lease, _ = decode_live_entry(entry)
     return encode_key_value(key, create_revision, main_of(entry), version, b"", lease if with_lease else 0)
 
 
 def forget(backend: Backend, key: bytes, revision: bytes) -> None:
-    """Remove a key from the index if the compacted `revision`, a tombstone, is its newest one."""
+    """Remove a key from the index if its newest revision is the compacted tombstone at `revision`."""
     newest = backend.get(_INDEX, key)
     if newest is not None and newest[:REVISION_BYTES] == revision:
         assert len(newest) == TOMBSTONE_BYTES, f"compaction of the live revision {main_of(revision)} of a key"
@@ -135,7 +135,7 @@ def forget(backend: Backend, key: bytes, revision: bytes) -> None:
 
 
 def link(backend: Backend, revision: bytes, replaced: bytes, depth: int) -> None:
-    """Store the link from a new revision, which has this depth, to the entry that it replaces."""
+    """Store the link from a new revision at `depth` to the index entry that it replaces."""
     row = replaced
     if not depth & 1:
         row += _find_jump(backend, depth, replaced)
@@ -143,7 +143,7 @@ def link(backend: Backend, revision: bytes, replaced: bytes, depth: int) -> None
 
 
 def replaced_record(row: bytes) -> bytes:
-    """Return the key in KEY of the record that a row of LINKS leads to."""
+    """Return the KEY bucket key of the replaced record that a LINKS row points to."""
     is_tombstone = len(row) == TOMBSTONE_BYTES or len(row) == TOMBSTONE_BYTES + REVISION_BYTES
     return row[: TOMBSTONE_BYTES if is_tombstone else REVISION_BYTES]
 
@@ -161,7 +161,7 @@ def depth_of(rows: Rows, entry: bytes) -> int:
 
 
 def _find_jump(rows: Rows, depth: int, replaced: bytes) -> bytes:
-    """Return the older revision that a link of this depth also stores, b"" if it is compacted or missing."""
+    """Return the skip-list jump target for a link at `depth`, or b"" if there is none or it is compacted."""
     target = depth & (depth - 1)
     if not target:
         return b""
@@ -192,7 +192,7 @@ def entry_at(rows: Rows, newest: bytes, revision: int) -> bytes | None:
 
 
 def live_entry_before(backend: Backend, key: bytes, bound: bytes) -> bytes | None:
-    """Return the entry of a key if it was live before an encoded revision."""
+    """Return a key's index entry just before the encoded revision `bound`, or None if it was not live."""
     entry = backend.get(_INDEX, key)
     if entry is not None and entry >= bound:
         entry = follow_links(backend, entry, bound)[0]
@@ -205,7 +205,7 @@ def entry_before(rows: Rows, newest: bytes, bound: bytes) -> bytes | None:
 
 
 def follow_links(rows: Rows, newest: bytes, bound: bytes) -> tuple[bytes | None, int]:
-    """Return the result of `entry_before`, and the number of links that were looked up for it."""
+    """Like `entry_before`, but also return the number of links that were read."""
     entry, links = newest, 0
     while entry >= bound:
         row = rows.get(_LINKS, entry[:REVISION_BYTES])
@@ -223,7 +223,7 @@ def follow_links(rows: Rows, newest: bytes, bound: bytes) -> tuple[bytes | None,
 
 
 def is_attached(backend: Backend, key: bytes, lease: int) -> bool:
-    """Return whether a key is in ATTACHMENTS. An imported key is not if its lease was missing."""
+    """Return whether a key is in ATTACHMENTS. An import omits keys whose lease does not exist."""
     return backend.get(_ATTACHMENTS, _LEASE.pack(lease) + key) is not None
 
 
@@ -236,14 +236,14 @@ def move_attachment(backend: Backend, key: bytes, lease_before: int, lease: int)
 
 
 def attachment_bounds(lease: int) -> tuple[bytes, bytes | None]:
-    """Return the range of a lease's rows in ATTACHMENTS. Each row is the start followed by a key."""
+    """Return the key range of a lease's rows in ATTACHMENTS. Each row key is the range start plus a key."""
     start = _LEASE.pack(lease)
     following = int.from_bytes(start, "big") + 1
     return start, None if following >> 64 else following.to_bytes(len(start), "big")
 
 
 def attachments(backend: Backend, rows_max: int) -> Iterator[tuple[int, bytes]]:
-    """Yield all (lease, key) pairs. Other work may come between."""
+    """Yield all (lease, key) pairs. The iteration may be interleaved with other work."""
     start: bytes | None = b""
     while start is not None:
         rows, start = backend.page(_ATTACHMENTS, start, None, rows_max)

@@ -1,4 +1,4 @@
-"""Counters of a store for /metrics. They outlive the store, which a snapshot replaces."""
+"""Store counters for /metrics. They are preserved when a snapshot replaces the store."""
 
 from typing import Final
 
@@ -8,16 +8,16 @@ _HASH_BOUNDS: Final = doubling(0.01, 15)
 
 
 class StoreMetrics:
-    """Counters since the start of the member.
+    """Store counters since the member started.
 
     Attributes:
-        ranges: reads of keys, including those of puts and transactions.
-        puts, deletes: operations, not keys.
-        put_bytes: keys and values.
-        txns: transactions of more than one operation.
-        compacted_records: records removed.
-        compaction_ended_at: by the member's clock; None before the first compaction.
-        compaction_pauses_ms: how long each step of a compaction has occupied the event loop.
+        ranges: key reads, including those made by puts and transactions.
+        puts, deletes: the number of operations, not of keys.
+        put_bytes: total size of the keys and values that were put.
+        txns: transactions with more than one operation.
+        compacted_records: records removed by compactions.
+        compaction_ended_at: when the last compaction ended, by the member's clock; None before the first.
+        compaction_pauses_ms: how long each compaction step blocked the event loop.
         compactions_ms: durations of whole compactions.
         hashes_s, revision_hashes_s: durations of Hash and HashKV.
     """

@@ -1,25 +1,25 @@
-"""Cache of responses to range requests that many clients repeat.
+"""Cache of responses to Range requests that many clients repeat.
 
-After a restart, or when a shared key changes, all clients of a kind request the same list at once. From its
-second request on, a response is cached until a key in its range changes. Later requests receive the same
-bytes: nothing is read, and a hundred responses that wait for slow clients are in memory once.
+After a restart, or when a shared key changes, many clients request the same list at once. A response is
+cached the second time it is requested, and stays cached until a key in its range changes. Later requests get
+the same bytes without a read, and a hundred responses queued for slow clients share one copy in memory.
 
-The cache does not look into the responses; it only knows their sizes.
+Responses are opaque to the cache, which tracks only their sizes.
 """
 
 from typing import Final
 
-# Memory beyond what readers need anyway: two of the largest responses that are built in memory.
+# Memory budget of the cache: twice the largest response that is built in memory.
 CACHE_BYTES_MAX: Final = 32 << 20
-# Every write compares its keys with each cached range.
+# Maximum number of cached responses. Kept small because every write checks its keys against each one.
 CACHED_MAX: Final = 8
-# Requests seen once that are remembered. Clients may send any number of different ones.
+# Maximum number of requests remembered as seen once, since clients can send unlimited distinct requests.
 SEEN_MAX: Final = 256
 KEY_BYTES_MAX: Final = 1024
 
 _OPEN_END: Final = b"\x00"
 
-# Key and range_end as in the request, then whatever else tells two requests apart.
+# The request's key and range_end, followed by the other fields that affect the response.
 CacheKey = tuple[bytes, bytes, int, bool]
 
 
@@ -44,7 +44,7 @@ class RangeCache:
         return cached[0]
 
     def add(self, key: CacheKey, response: object, size: int) -> None:
-        """Cache a response at the current revision, unless the request is seen for the first time."""
+        """Cache a response for the current revision, unless this is the first time the request is seen."""
         if size > CACHE_BYTES_MAX // 2 or len(key[0]) + len(key[1]) > KEY_BYTES_MAX:
             return
         if key not in self._seen:

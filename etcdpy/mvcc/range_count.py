@@ -1,8 +1,9 @@
-"""Counts the keys of a range at a fixed revision, in steps, without reading most of them.
+"""Count the keys in a range at a fixed revision, in steps, without reading most of them.
 
-`KeyCounts` has the present numbers of the segments that are completely inside the range. The records after
-the revision correct their sum: a key that was created since does not count, one that was deleted does. The
-two ends of the range are scanned. If there are many later records, all of the range is scanned instead.
+`KeyCounts` supplies the current counts of the segments that lie entirely inside the range. The records after
+the revision are used to correct that sum: keys created since are subtracted, and keys deleted since are
+added. The two ends of the range are scanned. If there are many later records, the whole range is scanned
+instead.
 """
 
 from typing import Final
@@ -15,22 +16,22 @@ from etcdpy.mvcc.records import is_first_version, is_tombstone, key_of, main_of
 
 _KEY: Final = Bucket.KEY.value
 
-# Checking a later record costs as much as scanning so many keys.
+# Checking one newer record costs about as much as scanning this many keys.
 CHANGE_COST: Final = 4
-# Records are read with their values, so their pages are short, and each 4 KiB count as one more row.
+# Records include their values, so they are read in short pages, and each 4 KiB counts as an extra row.
 RECORDS_MAX: Final = 32
 _ROW_BYTES_SHIFT: Final = 12
 
-# Lists read in pages at one revision, for whose next pages the number of keys is remembered.
+# Maximum number of paginated lists whose remaining key counts are cached.
 PAGED_LISTS_MAX: Final = 64
 PAGE_KEY_BYTES_MAX: Final = 1024
 
 
 class RangeCount:
-    """The number of keys in [start, end) that were live before an encoded revision.
+    """Counts the keys in [start, end) that were live just before the encoded revision `before`.
 
     Args:
-        now: the encoded revision before which `counts` has all writes at this moment.
+        now: the current encoded revision. `counts` reflects all writes before it.
 
     Attributes:
         total: the result, once `is_done`.
@@ -62,7 +63,7 @@ class RangeCount:
         return self._record_position is None and not self._scans
 
     def step(self, rows_max: int, now: bytes) -> int:
-        """Visit at most about `rows_max` rows, and return their number. `now` is as in `IndexScan.read`."""
+        """Visit up to about `rows_max` rows and return how many. See `IndexScan.read` for `now`."""
         if self._record_position is not None:
             return self._check_records(self._record_position, rows_max)
         scan = self._scans[-1]
@@ -87,17 +88,17 @@ class RangeCount:
         self._records_left -= len(records)
         if self._record_position is None:
             self.total += self._inside
-        elif self._records_left < 0:  # a revision has very many records
+        elif self._records_left < 0:  # too many newer records, so scan instead
             self._record_position = None
             self._scans.append(IndexScan(self._backend, self._before, low, high))
         return len(records) + (size >> _ROW_BYTES_SHIFT)
 
 
 class PageCounts:
-    """Remembers how many keys follow the last page of a list at one revision.
+    """Caches how many keys remain after the latest page of a paginated list at a fixed revision.
 
-    Counting them for each page of a long list would take long. A number is right forever, because the keys
-    of a revision do not change.
+    Recounting them for each page of a long list would be slow. A cached count never goes stale, because the
+    keys at a revision do not change.
     """
 
     def __init__(self) -> None:
@@ -108,7 +109,7 @@ class PageCounts:
         return self._counts.get((start, end, before))
 
     def remember(self, last: bytes, end: bytes | None, before: bytes, count: int) -> None:
-        """Remember the number of keys between the last one of a page and `end`."""
+        """Cache the number of keys between `last`, the last key of a page, and `end`."""
         if len(last) + len(end or b"") <= PAGE_KEY_BYTES_MAX:
             if len(self._counts) >= PAGED_LISTS_MAX:
                 del self._counts[next(iter(self._counts))]

@@ -1,16 +1,15 @@
-"""The range reader: executes a Range request at one revision, in steps, while the store keeps changing.
+"""The range reader, which executes a Range request at one revision, in steps, while the store changes.
 
-A small read ends in its first step. Between two steps nothing of the database is open, so a slow client
-occupies no reader slot and keeps no old pages. The reader only needs the records of its revision, and a
-`ReadHold` keeps compactions from removing them.
+A small read finishes in its first step. No transaction stays open between steps, so a slow client holds no
+LMDB reader slot and pins no old pages. The reader needs only the records of its revision, and a `ReadHold`
+keeps compactions from removing them.
 
-A range inside a transaction sees the writes before it and not those after it, even if it is read after the
-transaction has ended, because each write has its own revision: main and sub.
+Each write has its own revision (main and sub). A range inside a transaction therefore sees the writes before
+it but not those after it, even if it is read after the transaction has ended.
 
-Two details are etcd's, because clients see them. With sort order NONE and a target other than the key, the
-result is sorted ascending, but after the limit was applied in key order (one key more than the limit is read,
-sorted with the others, and then cut off). And `count` is the number of keys in the range, regardless of
-filters and limit.
+Two quirks follow etcd, because clients can observe them. First, with sort order NONE and a target other than
+the key, the limit is applied in key order before the ascending sort: limit + 1 keys are read and sorted, and
+the last is dropped. Second, `count` is the number of keys in the range, regardless of filters and limit.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -27,19 +26,19 @@ from etcdpy.proto.rpc_pb2 import RangeRequest
 if TYPE_CHECKING:
     from etcdpy.mvcc.store import Store
 
-# The rows of a step in a store that has no lower `rows_max`.
+# Maximum rows per step, unless the store's `rows_max` is lower.
 STEP_ROWS_MAX: Final = 1024
-# One read caches no more than this, so that it does not evict everything else.
+# Maximum bytes that one read adds to the value cache, so that it does not evict everything else.
 _CACHED_BYTES_MAX: Final = CACHE_BYTES // 4
 _VALUE: Final[int] = RangeRequest.VALUE
 
 
 class RangeResult:
-    """A whole range.
+    """The complete result of a range read.
 
     Attributes:
         kvs: serialized `mvccpb.KeyValue`s.
-        count: the number of keys in the range, without the limit.
+        count: the number of keys in the range, ignoring the limit.
         revision: the current revision of the store.
     """
 
@@ -52,13 +51,13 @@ class RangeResult:
 
 
 class RangeReader:
-    """The result of a validated request, in chunks. `Store.open_range` creates it; close it after use.
+    """Reads the result of a Range request in chunks. Created by `Store.open_range`; close it after use.
 
     Attributes:
-        count: the number of keys in the range, without filters and limit; known at the end.
-        has_more: whether the limit leaves out keys; known at the end.
-        rows: the rows that the last step has visited.
-        rows_max: the rows after which a step ends.
+        count: the number of keys in the range, ignoring filters and limit. Valid once `at_end`.
+        has_more: whether the limit omitted any keys. Valid once `at_end`.
+        rows: the number of rows that the last step visited.
+        rows_max: the maximum number of rows per step.
     """
 
     def __init__(self, store: "Store", values: Values, request: RangeRequest, revision: int) -> None:
@@ -73,12 +72,12 @@ class RangeReader:
         self._limit: int = max(request.limit, 0)
         self._scan_limit = self._limit
         self._is_page = revision > 0 and self._limit > 0
-        # When it sorts by value, etcd reads whole key-values, and their leases stay in the response.
+        # When sorting by value, etcd reads whole key-values, so even a keys-only response includes leases.
         self._with_lease: bool = self._keys_only and request.sort_target == _VALUE
         self._scan: IndexScan | None = None
         self._counter: RangeCount | None = None
         self._ranking: Ranking | None = None
-        # The part of the result that has been selected and not returned yet.
+        # The part of the result that has been selected but not yet returned.
         self._keys: list[bytes] = []
         self._entries: list[bytes] = []
         self._scanned = 0
@@ -117,14 +116,14 @@ class RangeReader:
 
     @property
     def sorted_bytes(self) -> int:
-        """The memory for sorting or filtering, which grows with the result."""
+        """The memory used for sorting or filtering, which grows with the result."""
         return 0 if self._ranking is None else self._ranking.memory_bytes
 
     def read(self, keys_max: int = 0, bytes_max: int = STEP_BYTES) -> list[bytes]:
-        """Do one step and return the next serialized key-values, which may be none before the end.
+        """Run one step and return the next chunk of serialized key-values, which may be empty.
 
-        A chunk has `keys_max` keys (0: `rows_max`), unless it is the last one or reaches `bytes_max`. The
-        last keys are returned in the step that ends the read.
+        A non-empty chunk has `keys_max` keys (0 means `rows_max`), unless it is the last one or reaches
+        `bytes_max`. The last keys are returned by the step that sets `at_end`.
 
         Raises:
             Compacted: the read has delayed a compaction for too long.
@@ -146,7 +145,7 @@ class RangeReader:
         return kvs
 
     def read_metas(self, keys_max: int = 0) -> list[tuple[bytes, KeyMeta]]:
-        """As `read` for a request with `keys_only`, but return keys with their metadata, which costs less."""
+        """Like `read` for a `keys_only` request, but return (key, metadata) pairs, which is cheaper."""
         entries = self._select(keys_max or self.rows_max)
         metas = [(self._keys[place], decode_meta(entry)) for place, entry in enumerate(entries)]
         self._drop(len(metas))
@@ -163,10 +162,10 @@ class RangeReader:
         return kvs
 
     def rewind(self, keeps_order: bool = True) -> None:
-        """Start again at the first key, after the end. `count` and `has_more` stay valid.
+        """Restart a finished read from the first key. `count` and `has_more` stay valid.
 
         Args:
-            keeps_order: whether a sorted result stays in memory. Otherwise it is sorted a second time.
+            keeps_order: whether to reuse a sorted result that is in memory, instead of sorting again.
         """
         assert self.at_end, "a rewind before the end"
         if self._selected:
@@ -183,7 +182,7 @@ class RangeReader:
         self._hold.release()
 
     def _select_key(self, count_only: bool) -> None:
-        """Fast path for a request of one key: there is nothing to scan, sort or leave out."""
+        """Fast path for a single-key request, which needs no scan, sort or filter."""
         entry = live_entry_before(self._store.backend, self._start, self._before)
         self._is_selected = self._is_counted = True
         if entry is not None:
@@ -192,7 +191,7 @@ class RangeReader:
                 self._keys, self._entries, self._selected = [self._start], [entry], 1
 
     def _select(self, keys_max: int) -> list[bytes]:
-        """Do the work of one step on the index. Return the entries of the next chunk if it is complete."""
+        """Run one step of index work. Return the entries of the next chunk, or [] if it is incomplete."""
         if self._hold.is_broken:
             raise Compacted(f"a read at revision {self._hold.revision} has taken too long")
         self.rows = 0
@@ -201,7 +200,7 @@ class RangeReader:
         return self._entries[:keys_max] if self._is_selected or len(self._entries) > keys_max else []
 
     def _advance(self, rows_max: int) -> None:
-        """Do the next piece of work: scan and sort, count what the limit leaves out, take sorted keys."""
+        """Advance the current phase: scanning and sorting, counting, or taking the sorted keys."""
         scan, counter, ranking = self._scan, self._counter, self._ranking
         if ranking is not None and ranking.is_busy:
             self.rows += ranking.step(rows_max)
@@ -223,7 +222,7 @@ class RangeReader:
                 self.has_more = 0 < self._limit < ranking.matches
 
     def _begin_scan(self) -> None:
-        # One row more than the limit shows whether the range ends there, and then nothing is left to count.
+        # Read one row past the limit. If the range ends there, no separate count is needed.
         first_rows = self._scan_limit + 1 if self._scan_limit else 0
         self._scanned = 0
         self._scan = IndexScan(
@@ -258,7 +257,7 @@ class RangeReader:
                 self._begin_count(position)
 
     def _begin_count(self, position: bytes) -> None:
-        """Start to count the keys from `position` on, unless the previous page of this list has done that."""
+        """Start counting the keys from `position` on, unless the previous page cached the count."""
         store = self._store
         known = store.page_counts.get(self._start, self._end, self._before)
         if known is not None:

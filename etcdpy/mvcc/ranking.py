@@ -1,11 +1,11 @@
-"""Filters and sorts the keys of a range in steps. With a limit of N it keeps about 2 N keys at most.
+"""Filter and sort the keys of a range in steps. With a limit of N, at most about 2N keys are kept.
 
-Each page of keys is sorted into a *run*, and runs are merged. Index entries have everything that a request
-can filter or sort by, except the value, so values are read only to sort by them.
+Each page of keys is sorted into a *run*, and the runs are merged. Index entries contain every field that a
+request can filter or sort by except the value, so values are read only when sorting by value.
 
-An *item* of a run is one bytes object that compares in the requested order: the sort field (inverted for a
-descending order), the number of the key in the range, the key, the entry, and the sizes of these two. So keys
-with equal fields stay in key order in both directions, as in etcd.
+An *item* of a run is one bytes object that compares in the requested order. It holds the sort field (inverted
+for descending order), the key's position in the range, the key, the index entry, and the sizes of the last
+two. Keys with equal sort fields therefore stay in key order in both directions, as in etcd.
 """
 
 from heapq import merge
@@ -27,7 +27,7 @@ _KEY: Final[int] = RangeRequest.KEY
 _VALUE: Final[int] = RangeRequest.VALUE
 _DESCEND: Final[int] = RangeRequest.DESCEND
 
-# Where an index entry has the sort field, as a big-endian number of eight bytes.
+# Offset of each sort field in an index entry. The fields are 8-byte big-endian numbers.
 _OFFSETS: Final[dict[int, int]] = {
     RangeRequest.MOD: 0,
     RangeRequest.CREATE: REVISION_BYTES,
@@ -37,12 +37,12 @@ _INVERTED: Final = bytes(range(255, -1, -1))
 _NUMBER: Final = Struct(">Q")
 _SIZES: Final = Struct(">IB")
 _SIZES_BYTES: Final = 5
-# Memory of an item besides its data: the object, and its places in a run and in the merged list.
+# Memory overhead per item: the bytes object, plus its slots in a run and in the merged list.
 _ITEM_BYTES: Final = 56
 
 
 def is_key_order(request: RangeRequest) -> bool:
-    """Whether the result is in the order of the index."""
+    """Whether the request needs no sorting, because it asks for ascending key order."""
     return request.sort_target == _KEY and request.sort_order != _DESCEND
 
 
@@ -57,10 +57,10 @@ def has_filters(request: RangeRequest) -> bool:
 
 
 class Ranking:
-    """The first keys of a range by the filters, the order and the limit of a request.
+    """Applies a request's filters, sort order and limit to the keys of a range.
 
-    Call `add` for each page and `finish` after the last one. Call `step` while `is_busy`, before the next
-    page and before `take`.
+    Call `add` for each page and `finish` after the last one. Before adding a page or calling `take`, call
+    `step` until `is_busy` is false.
 
     Attributes:
         matches: the number of keys that have passed the filters.
@@ -97,7 +97,7 @@ class Ranking:
 
     @property
     def memory_bytes(self) -> int:
-        """An estimate of the memory that the kept keys take."""
+        """Estimated memory use of the keys that are currently kept."""
         return self._kept * (_ITEM_BYTES + self._matched_bytes // max(1, self.matches))
 
     def add(self, keys: list[bytes], entries: list[bytes]) -> None:
@@ -109,12 +109,12 @@ class Ranking:
         self._keys, self._entries = keys, entries
 
     def finish(self) -> None:
-        """Note that no page follows."""
+        """Signal that the last page has been added."""
         self._is_finished = True
         self._merge_if_due()
 
     def step(self, rows_max: int) -> int:
-        """Sort the last page or continue a merge. Return the rows that this counts for."""
+        """Sort the last page or continue a merge. Return the cost of this step, in rows."""
         merging = self._merging
         if merging is None:
             return self._sort_page(rows_max)
@@ -126,7 +126,7 @@ class Ranking:
         return rows
 
     def take(self, start: int, number: int) -> tuple[list[bytes], list[bytes]]:
-        """Return the keys (empty ones if they were not added) and the entries of a part of the result."""
+        """Return the keys and entries of a slice of the result. Keys are b"" if none were added."""
         keys: list[bytes] = []
         entries: list[bytes] = []
         for item in self._runs[0][start : start + number]:
@@ -182,12 +182,12 @@ class Ranking:
             self._merging = iter(merge(*self._runs))
 
     def _sort_fields(self) -> list[bytes]:
-        """Return the sort fields of the waiting entries; of large values, only the first ones."""
+        """Return the sort fields of the pending entries, or of only the first few if values are large."""
         entries = self._entries
         if self._target == _KEY:
             return [_NUMBER.pack(self.matches + place) for place in range(len(entries))]
         if self._target == _VALUE:
-            # Escaping and the terminator keep the order, and no field is a prefix of another.
+            # The escaping and terminator preserve the order and ensure that no field is a prefix of another.
             kvs = self._values.read_many(entries, kept=False)
             return [KeyValue.FromString(kv).value.replace(b"\0", b"\0\xff") + b"\0\0" for kv in kvs]
         offset = _OFFSETS[self._target]

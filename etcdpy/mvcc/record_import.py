@@ -1,14 +1,14 @@
-"""Imports the records of another member's KEY bucket into an empty backend.
+"""Import the records of another member's KEY bucket into an empty backend.
 
-A snapshot has only etcd's buckets. The derived ones are built here, with the rows that this member's
-transactions would have written. Every bucket is written once, in order, so its pages are full:
+A snapshot contains only etcd's buckets. This module rebuilds the derived buckets, with the rows that this
+member's own transactions would have written. Every bucket is written once, in order, so its pages are full:
 
 1. The records are appended to KEY, and their index entries are sorted by key.
-2. The entries of a key are then neighbours. Its newest one is appended to INDEX and counted, and the others
+2. The entries of each key are now adjacent. The newest is appended to INDEX and counted, and the older ones
    become links.
-3. The links and the keys by lease are sorted, and appended too.
+3. The links and the lease attachments are sorted and appended.
 
-Memory does not grow with the store, because sorting uses temporary files beside the database.
+Memory use does not grow with the store, because sorting uses temporary files next to the database.
 """
 
 from collections.abc import Callable, Container, Iterable
@@ -34,12 +34,12 @@ from etcdpy.mvcc.key_index import (
 from etcdpy.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK
 from etcdpy.proto.kv_pb2 import KeyValue
 
-# The records of one LMDB transaction, which keeps its pages in memory.
+# Limits for one LMDB transaction, which keeps its dirty pages in memory.
 BATCH_ROWS: Final = 1024
 BATCH_BYTES: Final = 1 << 20
 
-# An entry is sorted as: key, two zero bytes, entry, length of the entry. Zero bytes in the key are escaped,
-# so a key sorts before all keys that begin with it.
+# Sort row for an index entry: key, two zero bytes, entry, entry length. Zero bytes in the key are escaped, so
+# that a key sorts before all keys that it is a prefix of.
 _SEPARATOR: Final = b"\x00\x00"
 _USUAL_SUFFIX: Final = Struct(f">2x{REVISION_BYTES}sQQB")
 _ZERO: Final = b"\x00"
@@ -51,7 +51,7 @@ _CREATE_REVISION: Final = 0x10
 _MOD_REVISION: Final = 0x18
 _VERSION: Final = 0x20
 _VALUE: Final = 0x2A
-_NUMBER_BYTES_MAX: Final = 8  # of a varint that is certainly a positive int64
+_NUMBER_BYTES_MAX: Final = 8  # a varint of up to this length always fits a positive int64
 
 
 def _ignore(_steps: int) -> None:
@@ -68,15 +68,15 @@ def import_records(
     runs_max: int = RUNS_MAX,
     segment_keys_max: int = SEGMENT_KEYS_MAX,
 ) -> int:
-    """Write all records and the buckets derived from them; return the number of records.
+    """Write all records and the buckets derived from them. Return the number of records.
 
     Args:
-        backend: has no records and no committer thread, and nothing else uses it.
+        backend: must have no records, no committer thread and no other users.
         records: (revision, stored KeyValue) pairs of a KEY bucket, in ascending order.
-        leases: ids of the existing leases. A key whose lease is missing is not attached to it. They are
-            looked up only after the last record, so `records` may still add them.
-        on_progress: called often, with the number of steps since its last call. A record takes two: it is
-            copied, and indexed or linked. An exception from it ends the import.
+        leases: ids of the existing leases. A key whose lease is missing is not attached. Leases are looked up
+            only after the last record, so iterating over `records` may still add some.
+        on_progress: called frequently with the number of steps since its last call. Each record counts as two
+            steps: one for copying, one for indexing or linking. An exception from it aborts the import.
 
     Raises:
         CorruptStore: a record is malformed.
@@ -111,7 +111,7 @@ def import_records(
 def _copy_records(
     backend: Backend, records: Iterable[Row], entries: RowSorter, on_progress: Callable[[int], None]
 ) -> int:
-    batch: list[Any] = []  # compiled code would copy each Row
+    batch: list[Any] = []  # typed as Any, because compiled code would copy each Row tuple
     count = size_bytes = 0
     previous = b""
     for record in cast("Iterable[Any]", records):
@@ -123,7 +123,7 @@ def _copy_records(
         if plain <= previous:
             raise CorruptStore(f"the record at revision {revision.hex()} follows that at {previous.hex()}")
         previous = plain
-        # An empty record is that by which a restore raises the revision.
+        # Do not index the empty record that a restore writes to bump the revision.
         if data and not _add_usual_put(entries, revision, data):
             _add_record(entries, revision, data)
         batch.append(record)
@@ -139,7 +139,7 @@ def _copy_records(
 
 
 def _add_record(entries: RowSorter, revision: bytes, data: bytes) -> None:
-    """Add the key of a record with the entry that it would have as the first one of that key."""
+    """Add a record's key and index entry to the sorter, as if the key had no earlier record."""
     try:
         record = KeyValue.FromString(data)
     except DecodeError as error:
@@ -158,7 +158,7 @@ def _add_record(entries: RowSorter, revision: bytes, data: bytes) -> None:
 
 
 def _add_usual_put(entries: RowSorter, revision: bytes, data: bytes) -> bool:
-    """Fast path of `_add_record` for a put without a lease, encoded as etcd does. Return False for others."""
+    """Fast path of `_add_record` for a put without a lease in etcd's encoding. Return False otherwise."""
     if len(revision) != REVISION_BYTES:
         return False
     key_bytes, key_start = _read_field(data, 0, _KEY)
@@ -180,7 +180,7 @@ def _escape(key: bytes) -> bytes:
 
 
 def _read_field(data: bytes, position: int, tag: int) -> tuple[int, int]:
-    """Return the number after a tag and its end, or a position beyond the data if there is no such field."""
+    """Read the varint field `tag`. Return its value and end, or an end past the data if it is absent."""
     size = len(data)
     if position < size and data[position] == tag:
         number = shift = 0
@@ -196,7 +196,7 @@ def _read_field(data: bytes, position: int, tag: int) -> tuple[int, int]:
 
 
 class _IndexBuilder:
-    """Takes all entries by key and revision. Writes INDEX and COUNTS, and collects links and attachments."""
+    """Consumes index entries sorted by key and revision: writes INDEX and COUNTS, collects the rest."""
 
     def __init__(
         self,
@@ -214,11 +214,12 @@ class _IndexBuilder:
         self._index: list[Row] = []
         self._counts: list[Row] = []
         self._segment_start = b""
-        self._live_keys = 0  # in the segment
+        self._live_keys = 0  # live keys in the current segment
         # The current key and its newest entry so far.
         self._key = b""
         self._entry = b""
-        # Depths and revisions of the key to which later links may jump, and the newest. Empty for one entry.
+        # (depth, revision) of the current key's possible jump targets and of its newest entry. Empty until
+        # the key has a second entry.
         self._targets: list[tuple[int, bytes]] = []
 
     def add(self, rows: list[bytes]) -> None:

@@ -1,4 +1,4 @@
-"""Reads the records of the KEY bucket in pages that are limited in rows and in bytes."""
+"""Read the records of the KEY bucket in pages that are limited by row count and by size."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -13,9 +13,9 @@ PAGE_BYTES: Final = 2 * 1024 * 1024
 
 
 def record_pages(backend: Backend, start: bytes, end: bytes, rows_max: int) -> Iterator[list[Row]]:
-    """Yield the records of [start, end) in order. Writes may come between two pages, which may be empty.
+    """Yield the records of [start, end) in pages, which may be empty. Writes may occur between pages.
 
-    A page has fewer rows if the values of the one before were large.
+    The page size adapts: a page has fewer rows if the previous page had large values.
     """
     position: bytes | None = start
     size = FIRST_PAGE_ROWS

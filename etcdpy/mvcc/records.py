@@ -1,8 +1,8 @@
 """The records of the KEY bucket: their revisions, key-values and events.
 
-A record is one change of one key: a revision and the serialized `mvccpb.KeyValue`. Key-values are encoded
-without message objects, which would cost more than the rest of a put. The same bytes go to clients and into
-`HashKV`, so they must be exactly what every other member writes.
+A record is one change to one key: a revision and a serialized `mvccpb.KeyValue`. Key-values are encoded by
+hand, because protobuf message objects would cost more than the rest of a put. The same bytes go to clients
+and into `HashKV`, so they must match exactly what every other member writes.
 """
 
 from dataclasses import dataclass
@@ -14,7 +14,7 @@ from etcdpy.wire.integers import read_u64
 from etcdpy.wire.protobuf import decode_varint, encode_varint
 
 REVISION_BYTES: Final = 17
-# Follows the revision of a record that deletes its key.
+# Suffix on the revision of a record that deletes its key.
 TOMBSTONE_MARK: Final = b"t"
 
 _REVISION: Final = Struct(">QBQ")
@@ -26,7 +26,7 @@ _FIRST_VERSION: Final = b"\x20\x01"
 
 
 class Revision(NamedTuple):
-    """The revision of one change: the number of its transaction and its number within that."""
+    """The revision of one change: `main` numbers the transaction, `sub` the change within it."""
 
     main: int
     sub: int = 0
@@ -49,9 +49,9 @@ class Event:
 
     Attributes:
         kv: the serialized `mvccpb.KeyValue`.
-        create: whether the put created the key, so that there is no previous key-value.
-        lease: the lease of the put or of the deleted key, 0 for none or if the event was read from the disk.
-        previous: the encoded revision of the previous key-value, if the writer knew it.
+        create: whether the put created the key, in which case there is no previous key-value.
+        lease: the lease of the put or of the deleted key. 0 if it has none or the event was read from disk.
+        previous: the encoded revision of the previous key-value, if known when the event was created.
     """
 
     type: EventType
@@ -81,7 +81,7 @@ class Event:
         self.previous = previous
 
 
-# Revisions. Encoded they are etcd's `main '_' sub` in big-endian, so byte order is revision order.
+# Revisions. etcd encodes them as big-endian `main '_' sub`, so byte order equals revision order.
 
 
 def encode_revision(main: int, sub: int = 0) -> bytes:
@@ -95,12 +95,12 @@ def decode_revision(data: bytes) -> Revision:
 
 
 def encode_main(main: int) -> bytes:
-    """Encode the common prefix of all revisions of one transaction. It orders before all of them."""
+    """Encode the prefix shared by all revisions of one transaction. It sorts before all of them."""
     return _MAIN.pack(main)
 
 
 def main_of(data: bytes) -> int:
-    """Return the main number of an encoded revision, 0 for no bytes."""
+    """Return the main part of an encoded revision, or 0 if `data` is empty."""
     return read_u64(data, 0) if len(data) >= 8 else int.from_bytes(data, "big")
 
 
@@ -125,7 +125,7 @@ def encode_key_value(
 
 
 def encode_deleted(key: bytes, mod_revision: int = 0) -> bytes:
-    """Encode the KeyValue of a deletion: the key as stored, or with the revision that watchers receive."""
+    """Encode the KeyValue of a deletion: only the key for storage, plus `mod_revision` for watchers."""
     data = b"\n%b%b" % (encode_varint(len(key)), key)
     return data + b"\x18" + encode_varint(mod_revision) if mod_revision else data
 
@@ -133,7 +133,7 @@ def encode_deleted(key: bytes, mod_revision: int = 0) -> bytes:
 def key_of(data: bytes) -> bytes:
     """Return the key of a stored KeyValue.
 
-    It is b"" for the empty record by which a restore raises the revision.
+    Return b"" for the empty record that a restore writes to bump the revision.
     """
     if not data or data[0] != _KEY_TAG:
         return b""
@@ -144,9 +144,9 @@ def key_of(data: bytes) -> bytes:
 
 
 def is_first_version(data: bytes) -> bool:
-    """Whether a stored KeyValue of a put has version 1, so that the put has created its key."""
+    """Whether a stored KeyValue has version 1, which means that its put created the key."""
     length, position = decode_varint(data, 1)
     position += length
-    while position < len(data) and data[position] < _VERSION_TAG:  # create_revision and mod_revision
+    while position < len(data) and data[position] < _VERSION_TAG:  # skip the two revision fields
         position = decode_varint(data, position + 1)[1]
     return data.startswith(_FIRST_VERSION, position)

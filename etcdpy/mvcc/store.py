@@ -1,10 +1,10 @@
-"""The multi-version store: all changes of all keys since the last compaction, by revision.
+"""The multi-version store: every change to every key since the last compaction, by revision.
 
-The KEY bucket has the records of all changes in the order of revisions; INDEX and LINKS find a key in it. The
-current revision is that of the last record, so opening a store reads three records, whatever its size.
+The KEY bucket holds the records of all changes in revision order. INDEX and LINKS locate a key's records in
+it. The current revision is that of the last record, so opening a store does not scan its records.
 
-Everything here runs on the thread that applies raft entries and is deterministic: the same entries give the
-same bytes.
+Everything here runs on the thread that applies Raft entries, and is deterministic: the same entries produce
+the same bytes.
 """
 
 import sys
@@ -45,7 +45,7 @@ _INDEX: Final = Bucket.INDEX.value
 _ATTACHMENTS: Final = Bucket.ATTACHMENTS.value
 _CREATE_REVISION_TAG: Final = b"\x10"
 _RECORD_PAGE_ROWS_MAX: Final = 256
-# Rows that a delete reads ahead.
+# Rows per page when iterating over a range, for example to delete it.
 PAGE_ROWS: Final = 256
 
 
@@ -54,9 +54,9 @@ class Store:
 
     Attributes:
         revision: the current revision. Only `WriteTxn.end` changes it.
-        compact_revision: the oldest revision that can be read, -1 if nothing was compacted.
-        rows_max: the number of rows that one step of long work may visit.
-        range_cache: cached responses. Every write invalidates those whose range has its key.
+        compact_revision: the oldest readable revision, or -1 if nothing was compacted.
+        rows_max: the maximum number of rows that one step of a long operation may visit.
+        range_cache: cached Range responses. A write invalidates those whose range contains its key.
     """
 
     def __init__(
@@ -100,15 +100,15 @@ class Store:
 
     @property
     def next_revision(self) -> bytes:
-        """An encoded revision between all writes so far, also of the open transaction, and all later ones."""
+        """An encoded revision just after all writes so far, including those of the open transaction."""
         txn = self.open_txn
         return txn.next_revision if txn is not None and txn.has_written else encode_main(self.revision + 1)
 
     def open_range(self, request: RangeRequest, default_revision: int = 0) -> RangeReader:
-        """Start to read the range of a validated request.
+        """Return a reader for a validated Range request.
 
-        Without a revision it reads the present state, which includes the writes of the open transaction so
-        far, or `default_revision` if that is given.
+        If the request has no revision, it reads at `default_revision`. If that is 0 too, it reads the current
+        state, including the open transaction's writes so far.
 
         Raises:
             Compacted, FutureRevision: the revision cannot be read.
@@ -131,7 +131,7 @@ class Store:
         count_only: bool = False,
         keys_only: bool = False,
     ) -> RangeResult:
-        """Do all steps of `open_range` at once, for tools and checks. The arguments are a request's."""
+        """Read a whole range at once, for tools and checks. The arguments are `RangeRequest` fields."""
         if not (range_end or revision or count_only or keys_only):
             kv = self.get(key)
             return RangeResult([], 0, self.revision) if kv is None else RangeResult([kv], 1, self.revision)
@@ -149,7 +149,7 @@ class Store:
         return RangeResult(kvs, reader.count, self.revision)
 
     def index_rows(self, key: bytes, range_end: bytes) -> Iterator[Row]:
-        """Yield key and index entry of all keys of a range, also of deleted ones. Writes may come between."""
+        """Yield (key, index entry) for a range, including deleted keys. Safe to interleave with writes."""
         if range_end:
             yield from self._paged_rows(_INDEX, key, range_bound(key, range_end))
         elif (entry := self.backend.get(_INDEX, key)) is not None:
@@ -169,13 +169,13 @@ class Store:
         return self._values.read_many([entry], kept=False)[0]
 
     def attached_keys(self, lease_id: int) -> Iterator[bytes]:
-        """Yield the keys of a lease in order. Writes may come between."""
+        """Yield the keys of a lease in order. Safe to interleave with writes."""
         start, end = attachment_bounds(lease_id)
         for row, _ in self._paged_rows(_ATTACHMENTS, start, end):
             yield row[len(start) :]
 
     def attached_page(self, lease_id: int, key: bytes, keys_max: int) -> tuple[list[bytes], bytes | None]:
-        """Return some keys of a lease in order, from `key` on, and the start of the next page or None."""
+        """Return a page of a lease's keys, starting at `key`, and the next page's start or None."""
         prefix, end = attachment_bounds(lease_id)
         rows, position = self.backend.page(_ATTACHMENTS, prefix + key, end, min(keys_max, self.rows_max))
         keys = [row[0][len(prefix) :] for row in rows]
@@ -197,16 +197,16 @@ class Store:
             raise Compacted(f"revision {revision} is before {self.compact_revision}")
 
     def get_at(self, key: bytes, revision: int) -> bytes | None:
-        """Return the KeyValue of a key at a revision, None also if that cannot be read."""
+        """Return a key's KeyValue at a revision, or None if it is absent or the revision is unreadable."""
         if not max(self.compact_revision, 1) <= revision <= self.revision:
             return None
         entry = live_entry_before(self.backend, key, encode_main(revision + 1))
         return None if entry is None else self._values.read(entry)
 
     def versions(self, key: bytes, before: int, limit: int) -> list[tuple[int, KeyMeta | None]]:
-        """Return the readable versions of a key that are older than a revision, newest first.
+        """Return up to `limit` readable versions of a key older than revision `before`, newest first.
 
-        Each has a revision at which it can be read, and its metadata; None is a deletion.
+        Each item is a revision at which the version can be read, and its metadata (None for a deletion).
         """
         found: list[tuple[int, KeyMeta | None]] = []
         oldest = self.compact_revision
@@ -214,7 +214,7 @@ class Store:
         while entry is not None and len(found) < limit and before > oldest:
             entry = entry_before(self.backend, entry, encode_main(before))
             if entry is not None:
-                # What was written before the compaction can be read at its revision.
+                # A version older than the compaction is readable only at the compacted revision.
                 before = max(main_of(entry), oldest)
                 if len(entry) != TOMBSTONE_BYTES:
                     found.append((before, decode_meta(entry)))
@@ -223,9 +223,10 @@ class Store:
         return found
 
     def previous(self, event: Event) -> bytes | None:
-        """Return the KeyValue that an event replaced, None if there was none or it is compacted.
+        """Return the KeyValue that an event replaced, or None if there was none or it is compacted.
 
-        If one transaction writes a key twice, readers never saw the first value, so the one before counts.
+        If a transaction writes a key twice, readers never see the first value, so both events report the
+        value from before the transaction.
         """
         if event.create:
             return None
@@ -235,7 +236,7 @@ class Store:
         return self.get_at(event.key, event.mod_revision - 1)
 
     def held_previous(self, event: Event) -> bytes | None:
-        """As `previous`, also after a compaction. The caller holds the revision before the event."""
+        """Like `previous`, but valid after a compaction if the caller has a hold on the prior revision."""
         entry = None if event.create else self.backend.get(_INDEX, event.key)
         if entry is not None:
             entry = entry_before(self.backend, entry, encode_main(event.mod_revision))
@@ -244,11 +245,11 @@ class Store:
         return self.backend.get(_KEY, entry[:REVISION_BYTES])
 
     def hold(self, revision: int) -> ReadHold:
-        """Keep compactions from removing what reads at `revision` or later need."""
+        """Return a hold that stops compactions from removing data needed at `revision` or later."""
         return self.compactor.hold(revision)
 
     def events_between(self, start_revision: int, end_revision: int) -> Iterator[Event]:
-        """Yield the events from start to end, both included, in order. Writes may come between."""
+        """Yield the events of an inclusive revision range in order. Safe to interleave with writes."""
         if start_revision > end_revision:
             return
         prefix = encode_main(start_revision)
@@ -260,11 +261,11 @@ class Store:
                 created_now = _CREATE_REVISION_TAG + encode_varint(main)
             key = key_of(kv)
             if not key:
-                continue  # The empty record by which a restore raises the revision.
+                continue  # the empty record that a restore writes to bump the revision
             if is_tombstone(revision):
                 yield Event(DELETE, key, kv, main, False, 0, None)
             else:
-                # The create revision follows the key. If it is this revision, the put has created the key.
+                # create_revision is the field after the key. If it is this revision, the put created the key.
                 key_end = 1 + len(encode_varint(len(key))) + len(key)
                 yield Event(PUT, key, kv, main, kv.startswith(created_now, key_end), 0, None)
 
@@ -279,7 +280,7 @@ class Store:
     # Compaction and hashes.
 
     def compact(self, revision: int) -> None:
-        """Compact the history before `revision`. Readers see it at once; `compactor.step` does the work."""
+        """Compact history before `revision`. Reads see it at once; `compactor.step` removes the records."""
         if revision <= self.compact_revision:
             raise Compacted(f"revision {revision} is compacted already: {self.compact_revision}")
         if revision > self.revision:
@@ -289,7 +290,7 @@ class Store:
         self._values.evict()  # otherwise replaced values would fill the cache of a small store
 
     def hash_kv(self, revision: int = 0) -> HashKV:
-        """Compute HashKV at once. At the revision of a recent compaction, it is the hash of that."""
+        """Compute HashKV synchronously. At a recent compaction's revision, return that compaction's hash."""
         return run_job(self.compactor.hash_job(revision, self.rows_max) or self.hash_kv_job(revision))
 
     def hash_kv_job(self, revision: int) -> HashKVJob:
@@ -300,7 +301,7 @@ class Store:
         """
         if revision > 0:
             self.check_revision(revision)
-        # A running compaction removes only records that the hash leaves out; a later one has to wait.
+        # A running compaction removes only records that the hash omits. The hold blocks later compactions.
         compacted = self.compact_revision
         return HashKVJob(
             self.backend, revision or self.revision, compacted, self.compactor.hold(compacted), self.rows_max
@@ -314,18 +315,18 @@ class Store:
     # Writes.
 
     def begin(self) -> WriteTxn:
-        """Open the transaction of one raft entry. One without writes may be dropped without `end`."""
+        """Open the transaction for one Raft entry. If it writes nothing, calling `end` is optional."""
         before = self.open_txn
         assert before is None or not before.has_written, f"open transaction after {self.revision}"
         self.open_txn = WriteTxn(self)
         return self.open_txn
 
     def begin_staging(self) -> None:
-        """Keep the writes of the open transaction apart, so that it can be interrupted.
+        """Isolate the open transaction's writes, so that it can run in steps with reads in between.
 
-        The store then has two views: the *staged* one, in which the transaction runs, and the *public* one,
-        which has none of its writes. The staged view is the current one now. The transaction must not have
-        written yet, the backend must have been flushed, and nothing may write to the public view.
+        The store then has two views: the *staged* view, in which the transaction runs, and the *public* view,
+        which has none of its writes. The staged view becomes active. The transaction must not have written
+        yet, the backend must have been flushed, and nothing may write to the public view.
         """
         self.backend.begin_staging()
         self.counts.begin_staging()
@@ -339,6 +340,6 @@ class Store:
         self.counts.switch_view()
 
     def end_staging(self) -> None:
-        """Make the staged view, which must be the current one, the only one."""
+        """Publish the staged writes by making the staged view, which must be active, the only view."""
         assert self.open_txn is not None, "the public view is the current one"
         self.backend.end_staging()

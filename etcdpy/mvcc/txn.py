@@ -1,8 +1,8 @@
-"""The write transaction of one raft entry.
+"""The write transaction of one Raft entry.
 
-All writes of a transaction have the same main revision and sub-revisions that count up, one for each key
-written. They go into the backend's open batch at once, so the transaction reads its own writes. It cannot be
-rolled back: the applier checks everything that can fail before it writes.
+All writes in a transaction share the main revision, and each written key gets the next sub-revision. Writes
+go straight into the backend's open batch, so the transaction reads its own writes. There is no rollback: the
+applier checks everything that can fail before it writes.
 """
 
 from collections.abc import Iterator
@@ -38,12 +38,12 @@ if TYPE_CHECKING:
 
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
-# The deleted keys that one of `WriteTxn.key_spans` stands for.
+# Maximum number of deleted keys that one span in `WriteTxn.key_spans` summarizes.
 _SPAN_EVENTS: Final = 256
 
 
 class WriteTxn:
-    """An open write transaction. `Store.begin` creates it, `end` closes it, and there is one at a time."""
+    """A write transaction, opened by `Store.begin` and closed by `end`. Only one is open at a time."""
 
     __slots__ = (
         "_backend",
@@ -67,7 +67,7 @@ class WriteTxn:
         self._changes = 0
         self._metrics = store.metrics
         self._operations = 0
-        # The last key that `current_before_write` has looked up, and its entry. Valid until the first change.
+        # The key and index entry cached by `current_before_write`. Valid until the first write.
         self._found_key = b""
         self._found_entry: bytes | None = None
 
@@ -91,17 +91,17 @@ class WriteTxn:
 
     @property
     def has_dropped_events(self) -> bool:
-        """Whether `end` returns only a part of the events."""
+        """Whether `drop_events` has discarded events, so that `end` returns an incomplete list."""
         return self._changes > len(self._events)
 
     def drop_events(self, events_max: int) -> None:
-        """Free the events so far if they are more than `events_max`. The store has them, too."""
+        """Discard the buffered events if there are more than `events_max`. The store still has them."""
         if self._changes > events_max:
             self._spans = self.key_spans()
             self._events = []
 
     def key_spans(self) -> list[tuple[bytes, bytes]]:
-        """Return pairs of a first and a last key, between which all changed keys lie."""
+        """Return inclusive (first key, last key) spans that together cover all changed keys."""
         spans = self._spans or []
         for start in range(0, len(self._events), _SPAN_EVENTS):
             events = self._events[start : start + _SPAN_EVENTS]
@@ -121,9 +121,10 @@ class WriteTxn:
         return self._store.current(key)
 
     def current_before_write(self, key: bytes) -> KeyMeta | None:
-        """As `current`, and keep the index entry, so that the first write need not look it up again.
+        """Like `current`, but cache the index entry so that the first write need not look it up again.
 
-        Only for a transaction that is not interrupted: a compaction may remove the entry of a deleted key.
+        Use this only in a transaction that runs in one step. Between steps, a compaction could remove the
+        cached entry of a deleted key.
         """
         self._operations += 1
         self._metrics.ranges += 1
@@ -136,7 +137,7 @@ class WriteTxn:
         return self._store.get(key)
 
     def open_range(self, request: "RangeRequest") -> "RangeReader":
-        """As `Store.open_range`. The result can also be read after the transaction has ended."""
+        """Like `Store.open_range`. The reader stays usable after the transaction has ended."""
         self._operations += 1
         return self._store.open_range(request)
 
@@ -170,7 +171,7 @@ class WriteTxn:
         self._events.append(Event(PUT, key, data, main, previous is None, lease, previous))
 
     def delete_key(self, key: bytes) -> bool:
-        """Delete one key, and return whether it was live. Equals `delete_range(key)`, but is faster."""
+        """Delete one key and return whether it existed. This is a faster form of `delete_range(key)`."""
         self._metrics.deletes += 1
         self._operations += 1
         is_found = key == self._found_key and not self._changes
@@ -188,14 +189,14 @@ class WriteTxn:
         return self._changes - before
 
     def deleting(self, key: bytes, range_end: bytes, with_values: bool) -> Iterator[tuple[bytes, bytes]]:
-        """Delete the live keys of the range in key order, while the caller iterates.
+        """Delete the live keys of the range in key order, one per iteration.
 
-        Yield each deleted key with its last KeyValue, which is empty unless `with_values`. For each key that
-        was deleted before, yield an empty key, because such keys take time too.
+        Yield each deleted key with its last KeyValue, which is empty unless `with_values`. For each existing
+        tombstone, yield an empty key, so that the caller can account for the time spent skipping it.
         """
         self._metrics.deletes += 1
         self._operations += 1
-        if with_values:  # etcd reads them with a range of their own
+        if with_values:  # etcd reads the previous values with a separate range operation
             self._metrics.ranges += 1
             self._operations += 1
         for row_key, entry in self._store.index_rows(key, range_end):
@@ -220,7 +221,7 @@ class WriteTxn:
         self._events.append(Event(DELETE, key, data, self._main, False, lease, entry[:REVISION_BYTES]))
 
     def end(self) -> list[Event]:
-        """Make the changes the store's newest revision, unless there are none, and return them."""
+        """Publish the changes, if any, as the store's next revision, and return their events."""
         store, events = self._store, self._events
         assert store.open_txn is self, "the transaction has ended already"
         assert store.revision == self._main - 1, f"revision {self._main} after {store.revision}"

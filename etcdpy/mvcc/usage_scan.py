@@ -1,8 +1,8 @@
-"""Measures the stored versions of all keys with a prefix, in steps.
+"""Measure the size of all stored versions of the keys under a prefix, in steps.
 
-The scan follows the index in key order, and the links from each key to its older records. It counts each key
-as it is when the scan reaches it. Between two steps it keeps only a key and a revision, so it delays no
-compaction, and it can continue in a store that a snapshot has replaced.
+The scan walks the index in key order, and follows each key's links to its older records. It measures each key
+in its state at the time the scan reaches it. Between steps it keeps only a key and a revision, so it delays
+no compaction and can continue after a snapshot replaces the store.
 """
 
 from typing import Final
@@ -18,12 +18,12 @@ from etcdpy.usage.sums import UsageSums
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
 
-# Fewer than in other jobs, because the records of neighbouring keys are on different pages.
+# Records per step. Lower than in other jobs, because the records of adjacent keys are on different pages.
 STEP_RECORDS: Final = 256
 
 
 class UsageScan:
-    """Adds the keys with a prefix to the sums."""
+    """Adds the sizes of all keys under a prefix to a `UsageSums`."""
 
     def __init__(self, prefix: bytes, sums: UsageSums) -> None:
         self._prefix = prefix
@@ -44,7 +44,7 @@ class UsageScan:
         """Read about `STEP_RECORDS` records or `STEP_BYTES`. Return whether there are more."""
         self._records_left = records_max = min(STEP_RECORDS, store.rows_max)
         self._bytes_left = STEP_BYTES
-        # Before this revision, a key has only one record that a compaction keeps.
+        # Below this revision, compaction keeps at most one record per key.
         compacted = encode_main(store.compact_revision + 1)
         if self._older is not None and (not self._finish_key(store, compacted) or self._is_step_over()):
             return True
@@ -58,7 +58,7 @@ class UsageScan:
                 return False
             self._start_key(store, key, entry, compacted)
             if not self._finish_key(store, compacted) or self._is_step_over():
-                # The other rows are read again, because their entries may change before the next step.
+                # Reread the rest of the page in the next step, because its entries may change meanwhile.
                 self._position, self._page_rows = key + AFTER, 2 * number
                 return True
         self._page_rows = 2 * page_rows
@@ -78,7 +78,7 @@ class UsageScan:
             self._writes = decode_live_entry(entry)[1]
 
     def _finish_key(self, store: Store, compacted: bytes) -> bool:
-        """Add the key to the sums, with its older records. Return False if the step ends before that."""
+        """Read the current key's older records and add it to the sums. Return False if unfinished."""
         while self._older is not None:
             if self._is_step_over():
                 return False
@@ -88,7 +88,7 @@ class UsageScan:
         return True
 
     def _read(self, store: Store, entry: bytes, compacted: bytes) -> int:
-        """Count the record of an entry and find the next older one. Return its size, 0 if it is compacted."""
+        """Count an entry's record and locate the next older one. Return its size, or 0 if compacted."""
         record = store.backend.get(_KEY, entry if len(entry) == TOMBSTONE_BYTES else entry[:REVISION_BYTES])
         self._older = None if entry < compacted else replaced_entry(store.backend, entry)
         self._records_left -= 1

@@ -1,4 +1,4 @@
-"""Reads the stored key-values of index entries. They are passed on without decoding."""
+"""Read the stored key-values that index entries point to. They are returned without decoding."""
 
 from itertools import islice
 from typing import Final
@@ -9,11 +9,11 @@ from etcdpy.mvcc.records import REVISION_BYTES, main_of
 
 _KEY: Final = Bucket.KEY.value
 
-# Recently read values are cached: a look-up takes half a microsecond in the database, a tenth of that here.
+# Size of the cache of recently read values. A hit takes 0.05 microseconds, a database lookup 0.5.
 CACHE_BYTES: Final = 64 << 20
-# Memory of a cached value besides its data: two objects and a slot.
+# Memory overhead per cached value: two objects and a dict slot.
 CACHE_ENTRY_BYTES: Final = 200
-# The bytes of key-values that one step reads. Copying them takes about a millisecond.
+# Maximum bytes of key-values read per step. Copying them takes about a millisecond.
 STEP_BYTES: Final = 4 << 20
 
 
@@ -26,7 +26,7 @@ class Values:
         self._bytes = 0
         self._bytes_max = cache_bytes
         self.added_bytes = 0
-        """All that has ever been added to the cache."""
+        """Total bytes ever added to the cache."""
 
     def read(self, entry: bytes) -> bytes:
         """Return the KeyValue of a live index entry."""
@@ -37,7 +37,7 @@ class Values:
     def read_many(
         self, entries: list[bytes], bytes_max: int = STEP_BYTES, *, kept: bool = True
     ) -> list[bytes]:
-        """Return the KeyValues of live index entries, up to the one that reaches `bytes_max`.
+        """Return the KeyValues of live index entries, stopping once their total size reaches `bytes_max`.
 
         Args:
             kept: whether to cache them.
@@ -68,7 +68,7 @@ class Values:
         return data
 
     def evict(self) -> None:
-        """Drop the half that was cached first."""
+        """Evict the older half of the cache."""
         for revision in list(islice(self._cache, len(self._cache) // 2 + 1)):
             self._bytes -= len(self._cache.pop(revision)) + CACHE_ENTRY_BYTES
         assert self._bytes >= 0, f"{self._bytes} bytes in a cache of {len(self._cache)} values"

@@ -1,25 +1,25 @@
-"""The watch hub: delivers events to watchers and tracks up to which revision each of them has received.
+"""The watch hub, which delivers events to watchers and tracks the revision that each has reached.
 
 A watcher is in one of five states:
 
-- *synced*: it has everything up to the hub's revision and receives each new revision as it is published;
-- *waiting*: synced, but its start revision has not been reached;
-- *unsynced*: it still needs older events, which `catch_up` reads from the store for many watchers at once;
-- *victim*: its sink refused a response. Nothing is stored for it but the revision at which it stopped, so a
-  slow client costs no memory here. `resume` makes it unsynced. If the server lacked the memory, and the
-  client is not to blame, compactions wait for it (`hold_back`);
-- *closed*: cancelled, or its history was compacted.
+- *synced*: it has all events up to the hub's revision, and receives each new revision as it is published.
+- *waiting*: its start revision is in the future.
+- *unsynced*: it still needs older events, which `catch_up` reads from the store for many watchers at once.
+- *victim*: its sink refused a response. Only the revision at which it stopped is stored, so a slow client
+  costs no memory here. `resume` makes it unsynced. If the cause was the server's memory budget and not a slow
+  client, compactions wait for the watcher (`hold_back`).
+- *closed*: it was cancelled, or its history was compacted.
 
 A watcher that falls behind reads the missed revisions from the store before it is synced again, so no event
 is lost or repeated.
 
-No call takes long. Responses for more watchers than one step serves wait in an *outbox*. A revision with too
-many events is *put off*: its watchers become unsynced, and compactions wait for them. `catch_up` empties the
-outbox before it reads the store, so a watcher's responses stay in order.
+Every call does a bounded amount of work. Responses that do not fit in one step wait in an *outbox*. A
+revision with too many events is *deferred* (`put_off`): its watchers become unsynced, and compactions wait
+for them. `catch_up` empties the outbox before it reads the store, so each watcher's responses stay in order.
 
-The hub runs on the event loop's thread and uses neither clock nor socket: responses go to a `WatchSink`, the
-time is an argument of `tick`, and the owner of the loop calls `catch_up` while `has_unsynced`. `watch` never
-calls the sink of the new watcher, so the sink can announce the watcher before its first event.
+The hub runs on the event loop and uses no clock or socket: responses go to a `WatchSink`, `tick` takes the
+time as an argument, and the owner calls `catch_up` while `has_unsynced` is true. `watch` never calls the new
+watcher's sink, so the sink can confirm the watch before its first event.
 """
 
 from __future__ import annotations
@@ -52,16 +52,16 @@ __all__ = [
     "NO_DELETE",
 ]
 
-# The rows or responses of one step, unless the store allows fewer.
+# Maximum rows or responses per step, unless the store's `rows_max` is lower.
 STEP_ROWS_MAX: Final = 1024
-# The watchers of a pass that reads several revisions.
+# Maximum number of watchers served by one catch-up pass over several revisions.
 CATCH_UP_WATCHERS_MAX: Final = 512
-# Passes over large revisions that run at the same time. Each has the events of its revision in memory.
+# Maximum concurrent catch-up passes over large revisions. Each holds its revision's events in memory.
 LARGE_PASSES_MAX: Final = 4
-# Revisions are put off while more matches of an event and a group than this many steps' rows are not sent.
+# Defer delivery once the backlog of unsent (event, watcher group) matches exceeds this many steps of work.
 UNSENT_STEPS_MAX: Final = 32
 PROGRESS_INTERVAL_S: Final = 600.0
-# Events of several revisions are joined into one response up to this size; clients limit their messages.
+# Merge the events of several revisions into one response up to this size, since clients limit message sizes.
 PENDING_BYTES_MAX: Final = 64 * 1024
 
 K = TypeVar("K")
@@ -71,11 +71,11 @@ NO_DELETE: Final = 1
 
 
 class _PendingEvents:
-    """The encoded events of some revisions for one group.
+    """The encoded, undelivered events of one or more revisions for one watcher group.
 
     Attributes:
-        watchers: the receivers, from the time at which it enters the outbox.
-        sent: how many of them have been served.
+        watchers: the recipients, fixed when the events enter the outbox.
+        sent: the number of recipients served so far.
     """
 
     __slots__ = ("events", "fields", "first_revision", "revision", "sent", "size", "watchers")
@@ -90,7 +90,7 @@ class _PendingEvents:
 
 
 class _ProgressCheck:
-    """A request for progress in the outbox, behind all responses up to `revision`."""
+    """A progress request, queued in the outbox after all responses up to `revision`."""
 
     __slots__ = ("done", "revision", "watchers")
 
@@ -107,7 +107,7 @@ class WatchHub:
 
     Attributes:
         pending_revisions: the number of revisions with events for `flush` to deliver.
-        on_unsynced: called when `catch_up` gets work, so that the owner can schedule it.
+        on_unsynced: called when `catch_up` has new work, so that the owner can schedule it.
     """
 
     def __init__(self, store: WatchableStore, *, progress_interval_s: float = PROGRESS_INTERVAL_S) -> None:
@@ -122,20 +122,20 @@ class WatchHub:
         self._is_sending = False  # from the start of a flush until the outbox is empty
         self._unsent_matches = 0
         self._waiting: dict[int, dict[Watcher, None]] = {}
-        self._unsynced: dict[int, dict[Watcher, None]] = {}  # by their next revision
-        self._arrivals: dict[Watcher, None] = {}  # the same watchers, in the order in which they fell behind
+        self._unsynced: dict[int, dict[Watcher, None]] = {}  # keyed by next revision
+        self._arrivals: dict[Watcher, None] = {}  # unsynced watchers, in the order they fell behind
         self._passes: deque[HistoryPass] = deque()
         self._turn = 0
-        self._holders: dict[ReadHold, int] = {}  # the number of watchers of each hold
+        self._holders: dict[ReadHold, int] = {}  # number of watchers that share each hold
         self._victims: dict[WatchSink, dict[Watcher, None]] = {}
         self._held_back: set[WatchSink] = set()
-        # When each watcher is due for a progress response. The interval is the same for all, so they are in
-        # the order in which they are due.
+        # When each watcher is due for a progress response. All share one interval, so insertion order is
+        # deadline order.
         self._progress_due_at: dict[Watcher, float] = {}
         self._new_progress_watchers: dict[Watcher, None] = {}
         self.delivered_events = 0
         self.delivered_responses = 0
-        # Open streams, with or without watchers, and when the progress interval of each one ends.
+        # Open streams, with or without watchers, and the end of each stream's progress interval.
         self._new_streams: dict[WatchSink, None] = {}
         self._intervals: dict[WatchSink, float] = {}
         self.on_unsynced: Callable[[], None] = _do_nothing
@@ -154,12 +154,12 @@ class WatchHub:
 
     @property
     def synced_watchers(self) -> int:
-        """The number of watchers that have every event so far, including those that wait for their start."""
+        """The number of watchers that are up to date, including those with a future start revision."""
         return self._synced.size + sum(map(len, self._waiting.values()))
 
     @property
     def slow_watchers(self) -> int:
-        """The number of watchers that are behind: unsynced and victims."""
+        """The number of lagging watchers, which are those in the unsynced and victim states."""
         return len(self._arrivals) + sum(map(len, self._victims.values()))
 
     @property
@@ -192,7 +192,7 @@ class WatchHub:
         fragment: bool = False,
         progress_notify: bool = False,
     ) -> Watcher:
-        """Add a watcher. Revision 0 means the next one; an empty key means `\\0`, the lowest key.
+        """Add a watcher. Start revision 0 means the next revision; an empty key means the lowest key.
 
         Raises:
             EmptyWatchRange: the range ends at or before its start.
@@ -204,7 +204,7 @@ class WatchHub:
         mask = 0
         for event_filter in filters:
             if event_filter in (NO_PUT, NO_DELETE):
-                mask |= 1 << event_filter  # A filter has the number of the event type that it drops.
+                mask |= 1 << event_filter  # a filter's value is the event type that it drops
         watcher = Watcher(
             key,
             range_end,
@@ -228,7 +228,7 @@ class WatchHub:
         return watcher
 
     def cancel(self, watcher: Watcher) -> None:
-        """Remove a watcher. A closed one is not an error."""
+        """Remove a watcher. Cancelling a closed watcher is harmless."""
         self.flush()
         self._remove(watcher)
         self._release(watcher)
@@ -248,8 +248,8 @@ class WatchHub:
     def collect(self, revision: int, events: Sequence[Event]) -> None:
         """Encode the events of one revision for the next `flush`.
 
-        Several revisions are delivered together, because one response of five events is half the work of five
-        responses for the client. Every revision of the store has to be passed here, in order.
+        Revisions are delivered in batches, because one response with five events costs the client half as
+        much as five responses. The caller must pass every revision of the store, in order.
         """
         assert revision == self._revision + 1, f"revision {revision} published after {self._revision}"
         self._revision = revision
@@ -271,7 +271,8 @@ class WatchHub:
                     positions_by_group.setdefault(group, []).append(position)
         if not positions_by_group:
             if not (self._pending or self._outbox):
-                self._unsent_matches = min(self._unsent_matches, self._rows_max)  # no flush will reset it
+                # No flush follows to reset it
+                self._unsent_matches = min(self._unsent_matches, self._rows_max)
             return
         self.pending_revisions += 1
         encoder = EventEncoder(self._store.previous)
@@ -281,9 +282,9 @@ class WatchHub:
             self._add_pending(group, revision, fields)
 
     def put_off(self, revision: int, spans: list[tuple[bytes, bytes]]) -> None:
-        """Publish a revision without its events; the watchers of its keys read them from the store.
+        """Publish a revision without its events. Affected watchers read them from the store later.
 
-        Each changed key lies in one of the spans, from its first to its last key. Other watchers stay synced.
+        `spans` are inclusive key ranges that cover all changed keys. Watchers outside them stay synced.
         """
         assert revision == self._revision + 1, f"revision {revision} published after {self._revision}"
         self._revision = revision
@@ -310,7 +311,7 @@ class WatchHub:
         return watchers
 
     def _fall_behind(self, watchers: list[Watcher], revision: int) -> None:
-        """Let watchers read from `revision` on from the store, and keep their history until they have."""
+        """Mark watchers as unsynced from `revision` on, and delay compactions until they catch up."""
         if watchers:
             hold = self._store.hold(revision - 1)
             self._holders[hold] = len(watchers)
@@ -351,7 +352,7 @@ class WatchHub:
         self._outbox.append(pending)
 
     def _send_some(self) -> None:
-        """Send responses from the outbox for one step."""
+        """Send one step's worth of responses from the outbox."""
         outbox, rows = self._outbox, self._rows_max
         self._is_sending = True  # a sink may call `flush`
         while outbox and rows > 0:
@@ -372,7 +373,7 @@ class WatchHub:
         self._unsent_matches = 0
 
     def _deliver(self, pending: _PendingEvents, rows: int) -> int:
-        """Serve the next watchers for about so many rows, and return the rows used."""
+        """Send `pending` to its next watchers, within a budget of about `rows`. Return the cost in rows."""
         events = pending.events
         if events is None:
             events = pending.events = EncodedEvents(pending.fields, 0, pending.size)
@@ -389,7 +390,7 @@ class WatchHub:
                 accepted += 1
             elif watcher.state is not WatchState.CLOSED:
                 self._remove(watcher)
-                self._release(watcher)  # it does not cover these revisions
+                self._release(watcher)  # the watcher's hold does not cover these revisions
                 watcher.next_revision = pending.first_revision
                 self._set_victim(watcher)
         self.delivered_events += len(events) * accepted
@@ -399,7 +400,7 @@ class WatchHub:
     # Older events.
 
     def catch_up(self, limit_watchers: int = CATCH_UP_WATCHERS_MAX) -> bool:
-        """Do one step of the outbox and of a pass over older events; return whether work remains."""
+        """Run one step of draining the outbox and of catching up. Return whether work remains."""
         if self._outbox:
             self._send_some()
         if not self._outbox:
@@ -408,9 +409,9 @@ class WatchHub:
         return self.has_unsynced
 
     def _step_pass(self, watchers_max: int) -> None:
-        """Send history to watchers that are behind: one step of a running pass or of a new one.
+        """Run one step of a catch-up pass, which sends past events to unsynced watchers.
 
-        Running and new passes take turns, so that no watcher waits for a large revision.
+        Running passes alternate with new ones, so that a large revision does not block other watchers.
         """
         served = {revision for history in self._passes for revision in history.revisions}
         revisions = [revision for revision in self._unsynced if revision not in served]
@@ -427,7 +428,7 @@ class WatchHub:
             history.close()
 
     def _start_pass(self, revisions: list[int], watchers_max: int) -> HistoryPass | None:
-        """Start a pass at one of these next revisions of unsynced watchers."""
+        """Start a catch-up pass at one of `revisions`, which unsynced watchers need next."""
         oldest = self._store.compact_revision
         if min(revisions) < oldest:
             revisions = self._cancel_compacted(revisions, watchers_max)
@@ -452,10 +453,10 @@ class WatchHub:
         return history
 
     def _choose_revision(self, revisions: list[int]) -> int:
-        """Return where the next pass starts.
+        """Return the revision at which the next catch-up pass starts.
 
-        Three choices take turns: the oldest revision, so that its watchers reach the others and share their
-        passes; the newest, which is finished soonest; and that of the watcher that has waited longest.
+        Three strategies rotate: the oldest revision, so that its watchers catch up with others and share
+        their passes; the newest, which finishes soonest; and the revision of the longest-waiting watcher.
         """
         if self._turn % 3 == 1:
             return min(revisions)
@@ -465,7 +466,7 @@ class WatchHub:
         return next(watcher.next_revision for watcher in self._arrivals if watcher.next_revision in free)
 
     def _cancel_compacted(self, revisions: list[int], watchers_max: int) -> list[int]:
-        """End some watchers whose history is compacted. Return the revisions that can be read for others."""
+        """Cancel up to `watchers_max` watchers whose history is compacted. Return the usable revisions."""
         compact_revision = self._store.compact_revision
         readable: list[int] = []
         lost: list[Watcher] = []
@@ -497,7 +498,7 @@ class WatchHub:
             self.delivered_events += len(events)
             self.delivered_responses += 1
         if watcher.state is not WatchState.UNSYNCED:
-            return  # Cancelled by the sink.
+            return  # cancelled by the sink
         if not accepted:
             self._remove(watcher)
             self._set_victim(watcher)
@@ -506,22 +507,22 @@ class WatchHub:
             self._release(watcher)
             self._set_synced(watcher)
         else:
-            _discard(self._unsynced, watcher.next_revision, watcher)  # it keeps its place among the arrivals
+            _discard(self._unsynced, watcher.next_revision, watcher)  # it keeps its position in `_arrivals`
             watcher.next_revision = last + 1
             self._set_unsynced(watcher)
 
     def hold_back(self, sink: WatchSink) -> None:
-        """Keep the history of the watchers that a sink refuses until `resume`, while compactions can wait."""
+        """Delay compactions for the watchers whose responses `sink` refuses, until `resume` is called."""
         self._held_back.add(sink)
 
     def resume(self, sink: WatchSink) -> None:
-        """Let the victims of a sink catch up, because it accepts responses again."""
+        """Let a sink's blocked (victim) watchers catch up, because it accepts responses again."""
         self._held_back.discard(sink)
         for watcher in self._victims.pop(sink, ()):
             self._set_unsynced(watcher)
 
     def restore(self, store: WatchableStore) -> None:
-        """Continue with the store of a received snapshot. Watchers read the revisions between from there."""
+        """Switch to the store of a received snapshot. Watchers read the missed revisions from it."""
         assert store.revision >= self._revision, f"snapshot at {store.revision}, hub is at {self._revision}"
         self.flush()
         while self._passes:
@@ -543,16 +544,17 @@ class WatchHub:
     # Progress responses.
 
     def request_progress(self, watchers: Iterable[Watcher], done: Callable[[int | None], None]) -> None:
-        """Call `done` with a revision that all these watchers have reached, or with None if one is behind.
+        """Call `done` with a revision that all `watchers` have reached, or with None if any is lagging.
 
-        This happens at once, unless responses are waiting in the outbox. `watchers` is read then.
+        `done` runs immediately unless the outbox has responses to send first. `watchers` is read at that
+        time.
         """
         self._close_pending()
         self._outbox.append(_ProgressCheck(watchers, self._revision, done))
         self.flush()
 
     def _check_progress(self, check: _ProgressCheck) -> int:
-        """Answer a request for progress, and return the rows used."""
+        """Answer a progress request, and return the cost in rows."""
         count = newest = 0
         for watcher in check.watchers:
             count += 1
@@ -560,7 +562,7 @@ class WatchHub:
                 check.done(None)
                 return 1 + count // 16
             newest = max(newest, watcher.next_revision - 1)
-        if newest > check.revision:  # one has caught up or was added since, so it has seen a later revision
+        if newest > check.revision:  # a watcher has passed the check's revision meanwhile, so retry
             self.request_progress(check.watchers, check.done)
         else:
             check.done(check.revision if count else None)
@@ -585,7 +587,7 @@ class WatchHub:
             due.append(watcher)
         for watcher in due:
             if due_at.pop(watcher, None) is None:
-                continue  # Cancelled by a sink that was just called.
+                continue  # cancelled by a sink earlier in this loop
             due_at[watcher] = now + self._progress_interval_s
             if watcher.is_quiet:
                 self.request_progress((watcher,), partial(_send_progress, watcher))
@@ -598,7 +600,7 @@ class WatchHub:
             if end > now:
                 break
             ended.append(sink)
-        for sink in ended:  # Added again below, so that the first one always ends first.
+        for sink in ended:  # re-inserted below, to keep the dict in deadline order
             del self._intervals[sink]
         for sink in (*ended, *self._new_streams):
             self._intervals[sink] = now + self._progress_interval_s
@@ -613,7 +615,7 @@ class WatchHub:
     def _set_synced(self, watcher: Watcher) -> None:
         group = self._synced.group_of(watcher) if self._pending else None
         if group is not None and group in self._pending:
-            self._close_group(group)  # The watcher must not receive events of earlier revisions.
+            self._close_group(group)  # the watcher must not receive events of earlier revisions
         watcher.state = WatchState.SYNCED
         watcher.next_revision = self._revision + 1
         self._synced.add(watcher)
@@ -642,7 +644,7 @@ class WatchHub:
                 pass
 
     def _release(self, watcher: Watcher) -> None:
-        """Let compactions continue without regard to this watcher."""
+        """Release a watcher's hold, so that compactions no longer wait for it."""
         hold, watcher.hold = watcher.hold, None
         if hold is not None:
             self._holders[hold] -= 1
@@ -659,7 +661,7 @@ class WatchHub:
             and watcher.hold is None
             and revision >= self._store.compact_revision
         ):
-            hold = next(reversed(self._holders), None)  # the watchers of one event share it
+            hold = next(reversed(self._holders), None)  # watchers blocked on the same event share a hold
             if hold is None or hold.is_broken or hold.revision != revision:
                 hold = self._store.hold(revision)
             watcher.hold = hold
@@ -676,7 +678,7 @@ def _send_progress(watcher: Watcher, revision: int | None) -> None:
 
 
 def _lacks_only_later(watcher: Watcher, revision: int) -> bool:
-    """Whether a watcher has fallen behind after this revision, so that the outbox still has to deliver it."""
+    """Whether a watcher became unsynced only after `revision`, so the outbox must still deliver that."""
     return watcher.state is WatchState.UNSYNCED and watcher.next_revision > revision
 
 

@@ -1,8 +1,8 @@
-"""Encodes events as `WatchResponse.events` fields, once for all watchers that receive them.
+"""Encode events as `WatchResponse.events` fields, once for all watchers that receive them.
 
-A response is a header, a watch id and these fields. An event has two forms, with and without the previous
-value; each is encoded when it is first needed. The encoding is done by hand because a stored key-value is
-serialized already: parsing it only to serialize it again would cost more than the rest of the delivery.
+A response consists of a header, a watch id and these fields. An event has two forms, with and without the
+previous value, and each is encoded on first use. Encoding is done by hand because a stored key-value is
+already serialized: parsing and reserializing it would cost more than the rest of the delivery.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ _TYPE_DELETE: Final = b"\x08\x01"
 _KV_TAG: Final = b"\x12"
 _PREV_KV_TAG: Final = b"\x1a"
 
-# The events of a large revision are joined into parts of this size, far below that of a fragment.
+# The events of a large revision are joined into parts of this size, far below the size of a watch fragment.
 PART_BYTES_MAX: Final = 64 * 1024
-# Sending so many bytes takes about as long as one small response.
+# Sending this many bytes costs about as much as one small response, so it counts as one row of work.
 _ROW_BYTES: Final = 16 * 1024
 
 
@@ -33,11 +33,12 @@ class EncodedEvents:
     """The encoded events of one response.
 
     Attributes:
-        fields: each has one event, or several of a large revision. A response can be split between them.
-        size: their length in bytes.
-        rows: the cost of sending them to one watcher, in the unit of `Store.rows_max`.
-        response_cache: for the receivers. All watchers with the same events and options get the same object,
-            so a response that was encoded for one of them can be sent to the next one with the same watch id.
+        fields: one item per event, or per group of events in a large revision. A response can be split
+            between items.
+        size: the total length of `fields` in bytes.
+        rows: the cost of sending the events to one watcher, in the unit of `Store.rows_max`.
+        response_cache: for use by the sinks. Watchers with the same events and options share this object, so
+            a response encoded for one watcher can be reused for another with the same watch id.
     """
 
     __slots__ = ("_count", "_data", "fields", "response_cache", "rows", "size")
@@ -55,7 +56,7 @@ class EncodedEvents:
 
     @property
     def largest_part(self) -> bytes:
-        """`data` if the fields have been joined, otherwise the largest of them."""
+        """The largest single buffer: `data` if the fields have been joined, otherwise the largest field."""
         return max(self.fields, key=len) if self._data is None else self._data
 
     @property
@@ -102,7 +103,7 @@ def encode_event(event: Event, previous: bytes | None) -> bytes:
     """Encode one event as a field of a `WatchResponse`."""
     if event.type == DELETE:
         head = _TYPE_DELETE
-        # The record of a deletion lacks the revision that watchers receive.
+        # A stored tombstone has no mod_revision, which watchers need, so encode it again.
         kv = encode_deleted(event.key, event.mod_revision)
     else:
         head = b""

@@ -1,8 +1,8 @@
-"""Reads older events from the store for watchers that are behind, in steps.
+"""Read past events from the store for unsynced watchers, in steps.
 
-A *pass* serves the watchers that need one revision next, and those shortly after it. Usually it reads,
-encodes and delivers some revisions in one step. A revision with more rows than one step gets a pass of its
-own, which serves all watchers that wait for it and delivers when it has read the last row.
+A *pass* starts at one revision, and serves the watchers that need that revision or a slightly later one next.
+It usually reads, encodes and delivers several revisions in one step. A revision with more rows than fit in
+one step gets its own pass, which serves all watchers waiting for it and delivers after reading the last row.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ if TYPE_CHECKING:
     from etcdpy.mvcc.records import Event
     from etcdpy.mvcc.watcher import WatchableStore, Watcher
 
-# The bytes of key-values that one step reads.
+# Maximum bytes of key-values read per step.
 CATCH_UP_BYTES_MAX: Final = 8 * 1024 * 1024
-# Adding an event to a group's response costs this much less than a row. Each KiB counts as another match.
+# Number of (event, watcher group) matches that cost as much as reading one row. Each KiB adds one match.
 MATCHES_PER_ROW: Final = 16
-# Adding a watcher to a pass, or serving it and moving it back, takes as long as reading this many rows.
+# Cost, in rows read, of adding a watcher to a pass or of delivering to it and requeueing it.
 WATCHER_ROWS: Final = 4
 
 
 class _History:
-    """The older events of one group: encoded fields, and the revision of each."""
+    """The past events for one watcher group: the encoded fields, and the revision of each."""
 
     __slots__ = ("fields", "revisions")
 
@@ -41,7 +41,9 @@ class _History:
 
 
 class HistoryPass:
-    """One pass. The constructor reads the first rows; then call `start`, `step` until it ends, and `close`.
+    """One catch-up pass over past events. Call `start`, then `step` until it returns False, then `close`.
+
+    The constructor already reads the first rows.
 
     Args:
         first: the first revision to read.
@@ -50,7 +52,7 @@ class HistoryPass:
 
     Attributes:
         last: the last revision of the pass.
-        is_large: whether the first revision has more rows than one step. It is the only one then.
+        is_large: whether the first revision needs more than one step. If so, the pass covers only it.
         revisions: the next revisions of the watchers that the pass serves.
     """
 
@@ -68,7 +70,7 @@ class HistoryPass:
         self.revisions: list[int] = []
         self._readers = WatcherIndex()
         self._histories: dict[WatcherGroup, _History] = {}
-        # For a large revision: the events of earlier steps, joined into few parts, and their numbers.
+        # For a large revision: each group's events from earlier steps, joined into parts, and their count.
         self._parts: dict[WatcherGroup, list[bytes]] = {}
         self._counts: dict[WatcherGroup, int] = {}
         self._steps: Iterator[bool] = iter(())
@@ -76,12 +78,12 @@ class HistoryPass:
     def start(
         self, watchers: list[Watcher], deliver: Callable[[Watcher, EncodedEvents | None, int], None]
     ) -> None:
-        """`deliver` is called for each watcher with the events that it lacks, if any, and `last`."""
+        """Start serving `watchers`. `deliver` receives each watcher, its missing events, and `last`."""
         self.revisions = list({watcher.next_revision for watcher in watchers})
         self._steps = self._run(watchers, deliver)
 
     def step(self) -> bool:
-        """Continue, and return whether the pass has more to do. It ends early if a compaction cannot wait."""
+        """Run one step and return whether work remains. The pass aborts if a compaction broke its hold."""
         return not self._hold.is_broken and next(self._steps, False)
 
     def close(self) -> None:
@@ -106,7 +108,7 @@ class HistoryPass:
         yield from self._deliver(deliver)
 
     def _read_rows(self) -> bool:
-        """Read the rows of one step, and one more to see where a revision ends. Return False at the end."""
+        """Read one step's rows, plus one to detect a revision boundary. Return whether more remain."""
         rows: list[Event] = []
         self._rows = rows
         size = 0
@@ -118,7 +120,7 @@ class HistoryPass:
         return len(rows) > self._rows_max
 
     def _match_rows(self) -> Iterator[bool]:
-        """Encode the rows for their groups. If that takes too long, the pass ends with that revision."""
+        """Encode the rows for the groups that watch them. If over budget, end the pass at this revision."""
         encoder = EventEncoder(self._previous)
         matches, matches_max = 0, MATCHES_PER_ROW * self._rows_max
         for position, event in enumerate(self._rows):

@@ -1,4 +1,4 @@
-"""A watcher, and the interfaces that the watch hub needs: the receiver of events and the store."""
+"""`Watcher`, and the two interfaces that the watch hub depends on: the event sink and the store."""
 
 from __future__ import annotations
 
@@ -35,22 +35,22 @@ class WatchableStore(Protocol):
         """The number of rows that one step may visit."""
 
     def hold(self, revision: int, /) -> ReadHold:
-        """Keep compactions from removing what reads at `revision` or later need."""
+        """Return a hold that stops compactions from removing data needed at `revision` or later."""
 
     def held_previous(self, event: Event, /) -> bytes | None:
-        """As `previous`, also after a compaction. The caller holds the revision before the event."""
+        """Like `previous`, but valid after a compaction if the caller has a hold on the prior revision."""
 
     def previous(self, event: Event, /) -> bytes | None:
         """Return the key-value that the event replaced, None if there was none or it is compacted."""
 
     def events_between(self, start_revision: int, end_revision: int, /) -> Iterator[Event]:
-        """Yield the events from start to end, both included, in order. Writes may come between."""
+        """Yield the events of an inclusive revision range in order. Safe to interleave with writes."""
 
 
 class WatchSink(Protocol):
-    """The receiver of one or more watchers, usually a client's stream. Must be hashable by identity.
+    """Receives the responses of one or more watchers; usually a client's stream.
 
-    Its methods may cancel and resume watchers.
+    A sink must be hashable by identity. Its methods may cancel and resume watchers.
     """
 
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
@@ -67,7 +67,7 @@ class WatchSink(Protocol):
 
 
 class WatchState(Enum):
-    """How a watcher gets its next event; see `mvcc.watch`."""
+    """The delivery state of a watcher. `mvcc.watch` describes each state."""
 
     SYNCED = auto()
     WAITING = auto()
@@ -77,15 +77,14 @@ class WatchState(Enum):
 
 
 class Watcher:
-    """One watch of one receiver. `WatchHub.watch` creates it; others may only read it.
+    """One watch on one sink. Created by `WatchHub.watch`, and read-only outside the hub.
 
     Attributes:
-        filters: a bit for each event type that is left out.
+        filters: a bit mask of the event types to omit.
         group_key: equal for watchers that receive the same events in the same form.
-        next_revision: the first revision not yet delivered. While the watcher is synced, it is the first one
-            that was published after it became so.
-        hold: keeps its history while it is behind only because the hub has put off a revision, or memory is
-            short.
+        next_revision: the first revision not yet delivered. It is not updated while the watcher is synced.
+        hold: protects the watcher's history from compaction while it lags through no fault of the client,
+            because the hub deferred a revision or the server is short of memory.
         is_quiet: whether there was no response since the last progress tick.
     """
 

@@ -1,11 +1,11 @@
-"""Finds the watchers of a key, in groups, so that events are encoded once for each group.
+"""Find the watchers of a key, in groups, so that events are encoded once per group.
 
-A `WatcherGroup` has the watchers that receive identical bytes: same key or range, same `prev_kv`, same
-filters. A thousand clients that watch one prefix are one group. Groups on single keys are in a dict, those on
-ranges in an interval tree with one entry for each distinct range.
+A `WatcherGroup` holds the watchers that receive identical bytes: same key or range, same `prev_kv` and same
+filters. A thousand clients that watch one prefix form one group. Groups on single keys are in a dict, and
+groups on ranges are in an interval tree with one entry per distinct range.
 
-Changing the tree is slow compared with everything else that happens to a watcher. So a group without watchers
-stays until `sweep`, and removing thousands of watchers at once is cheap.
+Changing the tree is much slower than any other operation on a watcher. An empty group therefore stays until
+`sweep`, which makes it cheap to remove thousands of watchers at once.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ class WatcherIndex:
             self._remove_group(group_key[0], group_key[1], self._by_group_key.pop(group_key))
 
     def overlapping(self, spans: list[tuple[bytes, bytes]]) -> list[Watcher]:
-        """Return the watchers that watch any key of the spans. Each span has its first and its last key."""
+        """Return the watchers of any key in `spans`, which are inclusive (first key, last key) pairs."""
         firsts: list[bytes] = []
         lasts: list[bytes] = []
         for first, last in sorted(spans):

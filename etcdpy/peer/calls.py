@@ -1,6 +1,6 @@
-"""HTTP client for requests to other members that are not raft messages.
+"""HTTP client for requests to other members that are not Raft messages.
 
-`peer.leader_requests` defines the requests to the leader, and which of their responses are final.
+`peer.leader_requests` defines the requests to the leader, and which responses are final or cause a retry.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ SPACE_TIMEOUT_S = 2.0
 METRICS_BYTES_MAX = 16 << 20
 # Hashing a large store is slow.
 HASH_TIMEOUT_S = 60.0
-# The response to LeaseTimeToLive may have all keys of the store. This is the limit of a gRPC message.
+# The gRPC message size limit, because a LeaseTimeToLive response may list every key in the store.
 LEADER_RESPONSE_BYTES_MAX = 2**31 - 1
 
 
@@ -64,10 +64,10 @@ class PeerCalls(LeaderRequests):
         timeout_s: float,
         done: Callable[[T | None], None],
     ) -> Callable[[], object]:
-        """Call `done` later with the parsed response, or with None. Return a function that cancels this."""
+        """Send a request, and call `done` with the parsed response or None. Return a cancel function."""
 
         async def send() -> None:
-            if member_id == self._local_member.member_id:  # elected since it has queued the request
+            if member_id == self._local_member.member_id:  # we became leader after the request was queued
                 done(await self._serve_here(request, parse, timeout_s))
                 return
             leader = self._member.state.membership.get(member_id)
@@ -126,7 +126,7 @@ class PeerCalls(LeaderRequests):
     def fetch_space(
         self, done: Callable[[Mapping[int, SpaceReport | None]], None], *, needs_size: bool
     ) -> None:
-        """Request /etcdpy/space from each other member. With `needs_size`, /metrics from those without it."""
+        """Request /etcdpy/space from each other member. With `needs_size`, fall back to /metrics."""
         self._spawn(self._collect(lambda peer: self._fetch_space(peer, needs_size), done))
 
     async def _collect(
@@ -186,8 +186,8 @@ async def try_urls(
 ) -> T | None:
     """Send a request to a member's URLs in turn. Return the first response that `parse` accepts, or None.
 
-    URLs whose last request failed come last, so that a dead one does not delay every request. A member of
-    another history counts as one that does not respond.
+    URLs whose last request failed are tried last, so that a dead one does not delay every request. A member
+    with a different history id is treated as unreachable.
     """
     for url in sorted(urls, key=client.has_failed):
         try:

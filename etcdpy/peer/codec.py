@@ -1,11 +1,11 @@
-"""Encoders and decoders for the two kinds of raft stream.
+"""Encoders and decoders for the two kinds of Raft stream.
 
 A `message` stream is a sequence of length-prefixed messages. A `msgapp` stream (codec v2) is a compact form
-for appends, which are most of the traffic: as long as each append continues where the last one ended, only
-the entries and the commit index are sent. Both ends keep the term and the index of that position.
+for appends, which are most of the traffic: if an append continues where the previous one ended, only its
+entries and the commit index are sent. Both ends track the term and index of that position.
 
-All lengths are big-endian uint64. A link heartbeat keeps the reader's timeout from expiring. It is not passed
-to raft.
+All lengths are big-endian uint64. A *link heartbeat* is a keepalive that resets the reader's timeout. It is
+not passed to Raft.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 MESSAGE_BYTES_MAX: Final = 512 * 1024 * 1024
 ENTRIES_MAX: Final = 1 << 20
 
-# Releases up to 3.5 write every field, even an empty snapshot, which makes 32 bytes.
+# Size limit for a link heartbeat. etcd up to 3.5 writes every field, even an empty snapshot, for 32 bytes.
 LINK_HEARTBEAT_BYTES_MAX: Final = 64
 _HEARTBEAT_TYPE: Final = bytes([0x08, MessageType.HEARTBEAT])
 _LINK_HEARTBEAT: Final = raft_codec.encode_message(Message(MessageType.HEARTBEAT))
@@ -70,7 +70,7 @@ class AppEncoder:
         self._index = 0
 
     def encode(self, message: Message) -> bytes:
-        """Return the frame of an append: only its entries if it continues the last one, else all of it."""
+        """Return the frame for an append, in compact form if it continues the previous append."""
         entries = message.entries
         continues = message.index == self._index and message.log_term == self._term == message.term
         if continues:
@@ -92,7 +92,7 @@ def _with_length(body: bytes) -> bytes:
 
 
 class _Input:
-    """The bytes of a stream that are not decoded yet. Chunks are joined once, when enough have arrived."""
+    """Buffer of undecoded stream bytes. Chunks are joined only once, when enough have arrived."""
 
     def __init__(self) -> None:
         self._data = b""
@@ -105,12 +105,12 @@ class _Input:
         self._chunk_bytes += len(data)
 
     def has(self, size: int) -> bool:
-        """Return whether so many bytes can be taken."""
+        """Return whether at least `size` bytes are available."""
         left = len(self._data) - self._position
         if left >= size:
             return True
         if not left:
-            self._data, self._position = b"", 0  # it may be large
+            self._data, self._position = b"", 0  # free the consumed buffer, which may be large
         if left + self._chunk_bytes < size:
             return False
         if left:
@@ -120,16 +120,16 @@ class _Input:
         return True
 
     def take(self, size: int) -> bytes:
-        """Take bytes for which `has` was true."""
+        """Consume and return `size` bytes. `has(size)` must have returned True."""
         self._position += size
         return self._data[self._position - size : self._position]
 
     def take_number(self) -> int | None:
-        """Take a uint64, or return None while it is incomplete."""
+        """Consume a uint64, or return None if it is incomplete."""
         return read_u64(self.take(8), 0) if self.has(8) else None
 
     def take_field(self) -> bytes | None:
-        """Take a length and so many bytes, or return None while they are incomplete."""
+        """Consume a length-prefixed field, or return None if it is incomplete."""
         if not self.has(8):
             return None
         length = read_u64(self._data, self._position)
@@ -168,7 +168,7 @@ class AppDecoder:
         self._input = _Input()
         self._term = 0
         self._index = 0
-        # The frame that is being read: its first byte, the number of its entries, and those so far.
+        # State of the partially read frame: its first byte, its entry count, and the entries read so far.
         self._kind = b""
         self._count: int | None = None
         self._entries: list[Entry] = []

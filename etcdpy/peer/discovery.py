@@ -5,9 +5,9 @@ The registry has these keys:
     /_etcd/registry/<token>/_config/size     number of members, written by the operator
     /_etcd/registry/<token>/members/<id>     name=url,name=url of one member, written by that member
 
-A member registers itself and waits until enough members are registered. The cluster consists of the first
-ones in the order of registration. Requests to an unavailable registry are repeated without limit; invalid
-content is an error. grpcio is imported only when discovery is used.
+A member registers itself and waits until enough members have registered. The first `size` members to register
+form the cluster. Requests to an unavailable registry are retried indefinitely, but invalid content is an
+error. grpcio is imported only when discovery is used.
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ POLL_INTERVAL_S = 0.5
 
 
 class DiscoveryError(BootstrapError):
-    """The registry's content is invalid, or its cluster is full. The text is etcd's."""
+    """The registry's content is invalid, or its cluster is full. The messages match etcd's."""
 
 
 class _Unavailable(Exception):
-    """No endpoint has responded; the text is the last error."""
+    """No endpoint responded. The message is the last error."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,9 +204,9 @@ def _open(config: Config, endpoint: str, log: Logger) -> tuple[Any, Tunnel | Non
         ("grpc.min_reconnect_backoff_ms", int(config.discovery_dial_timeout_s * 1000)),
         ("grpc.keepalive_time_ms", int(max(config.discovery_keepalive_time_s, 10) * 1000)),
         ("grpc.keepalive_timeout_ms", ping_timeout_ms),
-        # grpcio waits this long for the response to a ping, whatever the option above says.
+        # grpcio uses this option, not `keepalive_timeout_ms`, as the timeout for a ping response.
         ("grpc.http2.ping_timeout_ms", ping_timeout_ms),
-        # Keep pinging while the watch waits for the other members.
+        # Keep pinging while waiting for the other members.
         ("grpc.http2.max_pings_without_data", 0),
         ("grpc.enable_http_proxy", 0),
     ]

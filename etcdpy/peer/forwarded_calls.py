@@ -1,12 +1,12 @@
-"""Queues the requests that a member forwards to the leader, and repeats them until a response is final.
+"""Queue the requests that a member forwards to the leader, and retry them until a response is final.
 
-Requests wait here for a connection, so that a pause of the leader does not open one for each of them.
-Renewals go to an etcdpy leader in batches (`server.renewal_batches`). A leader that does not know the path of
-batches takes one renewal per request, like all other requests. When the leader changes, the requests on their
-way are cancelled and sent to the new one, because the former leader may be frozen.
+Requests wait here for a free connection, so that a stalled leader does not cause one new connection per
+request. Lease renewals go to an etcdpy leader in batches (`server.renewal_batches`). A leader that does not
+support the batch endpoint gets one renewal per request. When the leader changes, in-flight requests are
+cancelled and resent to the new leader, because the former one may be frozen.
 
-Repeating is harmless for each of these requests: a second renewal only extends the lease, LeaseTimeToLive
-only reads, and a second promotion is refused because the member is no learner any more.
+All of these requests are safe to retry: a second renewal only extends the lease, LeaseTimeToLive only reads,
+and a second promotion is refused because the member is no longer a learner.
 """
 
 from __future__ import annotations
@@ -32,18 +32,19 @@ T = TypeVar("T")
 
 RENEW = "/leases"
 RETRY_PAUSE_S = 0.05
-# Batches on their way. Further renewals wait for one of them, and so make the next batch larger.
+# Maximum renewal batches in flight. Further renewals wait, which makes the next batch larger.
 BATCHES_MAX = 4
-# Single requests on their way: enough for this many per second at the leader's shortest round trip.
+# Target throughput of unbatched requests. Multiplied by the shortest round trip, it gives the in-flight
+# limit.
 REQUESTS_PER_SECOND = 20_000
 REQUESTS_MIN = 32
 REQUESTS_MAX = 1024
-# Connections that are opened at a time: this many, or a quarter of the requests on their way. More TLS
-# handshakes would slow down a leader that is slow already.
+# Concurrent connection attempts are limited to this or a quarter of the in-flight requests, whichever is
+# greater. More TLS handshakes would burden a leader that is already slow.
 DIALS_MIN = 4
-# A request that takes this much longer than a round trip waits for something, such as the end of its lease.
+# A request that exceeds the round trip time by this much is blocked, for example on its lease's revocation.
 SLOW_S = 0.25
-# Responses to a batch that say nothing about the leader's support for batches; 0 is no response.
+# Statuses that do not show whether the leader supports batches. 0 means no response.
 _TEMPORARY_STATUSES = frozenset({0, 500, 502, 503, 504})
 
 
@@ -66,7 +67,7 @@ class LeaderLink(Protocol):
         timeout_s: float,
         done: Callable[[T | None], None],
     ) -> Callable[[], object]:
-        """Call `done` later with the parsed response, or with None. Return a function that cancels this."""
+        """Send a request, and call `done` with the parsed response or None. Return a cancel function."""
 
     def spare_connections(self, member_id: int) -> int:
         """Return the number of idle connections to a member, minus those that are being opened."""
@@ -89,7 +90,7 @@ class _Renewal(NamedTuple):
 
 
 class _Attempt:
-    """A request to the leader that has no response yet. `repeat` queues its contents again."""
+    """An in-flight request to the leader. `repeat` puts its contents back into the queue."""
 
     __slots__ = ("cancel", "is_slow", "repeat", "sent_at")
 
@@ -101,7 +102,7 @@ class _Attempt:
 
 
 class ForwardedCalls:
-    """The requests of one member that wait for a response of the leader."""
+    """Forwards one member's requests to the leader, with queueing, batching and retries."""
 
     def __init__(self, member: Member, link: LeaderLink) -> None:
         self._member = member
@@ -119,19 +120,19 @@ class ForwardedCalls:
         self._round_trip_s: float | None = None
 
     def send(self, request: Post, parse: Callable[[int, bytes], Result | None], done: Done) -> None:
-        """Repeat a request until `parse` returns a result or the request timeout has passed."""
+        """Send a request, retrying until `parse` returns a result or the request timeout expires."""
         member = self._member
         self._singles.append(_Single(member.clock() + member.request_timeout_s, done, request, parse))
         self._schedule()
 
     def renew(self, lease_id: int, done: Done) -> None:
-        """Renew a lease, together with the others of this iteration of the event loop."""
+        """Renew a lease, batched with the other renewals in this event loop iteration."""
         member = self._member
         self._renewals.append(_Renewal(member.clock() + member.request_timeout_s, done, lease_id))
         self._schedule()
 
     def leader_changed(self, leader_id: int) -> None:
-        """Send the requests that are on their way to another member again."""
+        """Cancel the in-flight requests to the former leader, and requeue them for the new one."""
         if leader_id == self._leader_id:
             return
         self._leader_id, self._takes_batches, self._round_trip_s = leader_id, True, None
@@ -187,9 +188,10 @@ class ForwardedCalls:
             self._link.call_later(RETRY_PAUSE_S, self._on_timer)
 
     def _free_requests(self) -> int:
-        """Return how many more single requests may be sent.
+        """Return how many more unbatched requests may be sent now.
 
-        Each slow one makes room for two others, so that even many of them do not hold up the queue for long.
+        Each slow request raises the limit by two, so that even many slow ones cannot block the queue for
+        long.
         """
         needed = max(REQUESTS_MIN, int(REQUESTS_PER_SECOND * (self._round_trip_s or 0.0)))
         sent = len(self._sent_singles)
@@ -197,7 +199,7 @@ class ForwardedCalls:
         return min(needed + 2 * self._slow_singles - sent, self._requests_max - sent, connections)
 
     def _take(self, queue: deque[Any], count: int, now: float) -> list[Any]:
-        """Remove and return up to `count` requests. Fail those at the front whose time is over."""
+        """Dequeue and return up to `count` requests. Fail timed-out requests at the front of the queue."""
         taken: list[Any] = []
         while queue:
             if queue[0].deadline <= now:
@@ -232,7 +234,7 @@ class ForwardedCalls:
         attempt = _Attempt(now, partial(self._renewals.extendleft, batch[::-1]))
 
         def parse(status: int, body: bytes) -> tuple[int, ...] | None:
-            """Return a TTL for each renewal, or nothing if the leader does not take batches."""
+            """Return each renewal's TTL, () if the leader does not support batches, or None to retry."""
             if status in _TEMPORARY_STATUSES:
                 return None
             ttls = renewal_batches.decode(body) if status == 200 else None
@@ -273,7 +275,7 @@ class ForwardedCalls:
 
 
 def _as_single(renewal: _Renewal) -> _Single:
-    """Return a renewal as etcd forwards it."""
+    """Convert a renewal to an unbatched request, in the form that etcd uses."""
 
     def parse(status: int, body: bytes) -> Result | None:
         if status == 404:
