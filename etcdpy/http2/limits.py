@@ -42,7 +42,7 @@ class Limits:
 
     # Sending.
     write_bytes: int = 256 * 1024
-    """Most queued DATA in one `data_to_send`: large enough for few writes, small enough for fairness."""
+    """Maximum queued DATA bytes per `data_to_send`. It trades fewer writes against fairness."""
     writable_bytes: int = 64 * 1024
     """Backpressure threshold of a stream's send queue. `on_writable` is called on draining to this size."""
     control_bytes_max: int = 1024 * 1024
@@ -53,7 +53,7 @@ class Limits:
     stall_bytes_min: int = 1024 * 1024
     """Stall detection starts at this many queued bytes. An idle watcher may keep its window shut for days."""
     stall_seconds: float = 60.0
-    """How long a peer may have `stall_bytes_min` queued and read less than `stall_progress_bytes`."""
+    """A connection with a backlog is closed if the peer makes no progress reading it for this long."""
     stall_progress_bytes: int = 64 * 1024
     """Minimum bytes read that count as progress, so that a trickle cannot keep a stalled connection open."""
 
@@ -61,7 +61,7 @@ class Limits:
     preface_seconds: float = 10.0
     """Timeout for receiving the client's connection preface, including its SETTINGS."""
     header_block_seconds: float = 10.0
-    """From HEADERS to END_HEADERS. An unfinished block stops all other streams of the connection."""
+    """Timeout from HEADERS to END_HEADERS. An unfinished header block stalls the whole connection."""
     settings_ack_seconds: float = 60.0
     """Timeout for the peer to acknowledge our SETTINGS (RFC 9113 section 6.5.3)."""
     shutdown_seconds: float = 5.0

@@ -30,7 +30,7 @@ BYTES_UNLIMITED: Final = 1 << 61
 _FEW_PARTS: Final = 4
 
 _PAUSED: Final = -1
-"""Value of `_write_budget` while the transport is paused: even a response without a body does not fit."""
+"""The value of `_write_budget` while the transport is paused, so that not even an empty body fits."""
 
 
 class ChunkedParts:
@@ -112,11 +112,11 @@ class Stream:
         self.is_response_complete = False
         """Whether the response has been queued completely, so that only `queue` and `trailers` remain."""
         self.trailers: PreparedHeaders | HeaderList | None = None
-        """Sent after the queue, and encoded only then: HPACK blocks must be sent in the order of encoding."""
+        """Trailers to send after `queue`. Not encoded yet: HPACK blocks must go out in order."""
         self.is_ready = False
         """Whether the stream is in `Sender._ready`."""
         self.is_choked = False
-        """More than `Limits.writable_bytes` are queued; `on_writable` will be called."""
+        """Whether the queue has exceeded `Limits.writable_bytes` and `on_writable` is still due."""
 
     def is_reset_wasteful(self, now: float) -> bool:
         """Return whether a reset by the peer counts towards the rapid-reset limit.
