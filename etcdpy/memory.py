@@ -1,4 +1,4 @@
-"""Finds out how much memory and address space this process may use."""
+"""Determines how much memory and address space this process may use."""
 
 from __future__ import annotations
 
@@ -13,16 +13,18 @@ if TYPE_CHECKING:
 
 _V1, _V2 = "cgroup", "cgroup2"
 _USUAL_MOUNT = "/sys/fs/cgroup"
-# Above `memory.high` the kernel throttles a process until it hardly runs.
+# `memory.high` counts as a limit because the kernel throttles a process severely above it.
 _LIMIT_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
-# In `memory.stat` of version 1. It includes the parents that a container cannot see.
+# A field of `memory.stat` in cgroup v1. It includes the limits of parent cgroups that a container cannot see.
 _INHERITED_LIMIT = "hierarchical_memory_limit "
 _M_ARENA_MAX = -8  # a parameter of glibc's `mallopt`
 
 
 def memory_bytes() -> int:
-    """Return the smallest of the machine's memory, the limits of the control groups (container or systemd
-    unit), `ulimit -d`, and a third of `ulimit -v`, whose rest is for the maps of the database.
+    """Return the memory available to this process.
+
+    This is the minimum of the physical memory, the cgroup limits (container or systemd unit), `ulimit -d`,
+    and a third of `ulimit -v`. The other two thirds are left for the database's memory maps.
     """
     limits = [os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"), *cgroup_limits(Path("/"))]
     data, _ = resource.getrlimit(resource.RLIMIT_DATA)
@@ -46,13 +48,13 @@ def address_used_bytes() -> int:
 
 
 def save_address_space() -> None:
-    """Under `ulimit -v`, let all threads share one malloc arena: glibc reserves 64 MiB for each."""
+    """Under `ulimit -v`, make all threads share one malloc arena, as glibc reserves 64 MiB per arena."""
     if address_limit_bytes() is not None and (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)):
         mallopt(_M_ARENA_MAX, 1)
 
 
 def cgroup_limits(root: Path) -> Iterator[int]:
-    """Yield the memory limits of this process's control groups and of their parents.
+    """Yield the memory limits of this process's cgroups and their ancestors.
 
     Args:
         root: the directory that contains `proc` and `sys`.
@@ -63,7 +65,10 @@ def cgroup_limits(root: Path) -> Iterator[int]:
 
 
 def read_cgroup_files(root: Path, controller: str, names: Sequence[str]) -> Iterator[list[str]]:
-    """Yield the lines of those of these files that exist, for each group of this process and each parent."""
+    """Yield the lines of the named files for each of this process's cgroups and their ancestors.
+
+    Missing files are skipped.
+    """
     for directory in _group_directories(root, controller):
         yield [line for name in names for line in _read_lines(directory / name)]
 
@@ -81,7 +86,7 @@ def _group_directories(root: Path, controller: str) -> Iterator[Path]:
 
 
 def _mounts(root: Path, version: str, controller: str) -> Iterator[tuple[str, str]]:
-    """Yield the top group and the mount point of each mount. A container mounts only its own group."""
+    """Yield the root cgroup and mount point of each cgroup mount. A container mounts only its own cgroup."""
     yield "/", _USUAL_MOUNT if version == _V2 else f"{_USUAL_MOUNT}/{controller}"
     for line in _read_lines(root / "proc/self/mountinfo"):
         mount, _, file_system = line.partition(" - ")

@@ -1,1 +1,1 @@
-"""One member: the loop that proposes and applies log entries, and everything it runs on."""
+"""The cluster member: the loop that proposes and applies log entries, and its supporting components."""

@@ -1,7 +1,7 @@
-"""Remembers how a member's data was backed up, and finds the protections that its settings have dropped.
+"""Records a member's backup settings, and detects protections that the current flags have dropped.
 
-This is outside the package `backup`, which a member without `--backup-url` does not load. The rows are in the
-bucket `identity`, which is in no snapshot or hash.
+This module is outside the `backup` package, which a member without `--backup-url` does not load. The settings
+are stored in the `identity` bucket, which is excluded from snapshots and hashes.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ ORIGIN_KEY: Final = b"backup_origin"
 SETTINGS_KEY: Final = b"backup_settings"
 _ORIGIN: Final = Struct(">16sQ")
 _SETTINGS: Final = Struct(">?d")
-# The warning for each flag whose protection is lost.
+# The warning to log for each dropped backup flag.
 WARNINGS: Final = {
     "backup-url": "no backup is made, although this member's data or settings had one; "
     "set --backup-url, or --backup-url=none to confirm",
@@ -37,7 +37,7 @@ WARNINGS: Final = {
 
 
 class Origin(NamedTuple):
-    """The entry of a timeline from which a data directory was restored."""
+    """The timeline and entry index from which a data directory was restored."""
 
     timeline_id: str
     index: int  # type: ignore[assignment]  # hides the method of tuples
@@ -55,7 +55,7 @@ class Origin(NamedTuple):
 
 
 class Settings(NamedTuple):
-    """What a member expects of its backup until a flag says otherwise. A retention of 0 is unknown."""
+    """The backup settings that a member remembers until a flag overrides them. Retention 0 means unknown."""
 
     is_encrypted: bool = False
     retention_s: float = 0.0
@@ -69,7 +69,7 @@ class Settings(NamedTuple):
         return _SETTINGS.pack(*self)
 
     def updated(self, config: Config) -> Settings:
-        """Return the settings after a start with a configuration."""
+        """Return the settings to remember after starting with `config`."""
         is_encrypted = bool(config.backup_recipient) or (
             self.is_encrypted and "backup-recipient" not in config.declined
         )
@@ -78,7 +78,10 @@ class Settings(NamedTuple):
 
 
 def lost_protections(config: Config, backend: Backend | None) -> Iterator[str]:
-    """Yield the flags that were forgotten or whose variables are empty. `backend` shows the former."""
+    """Yield the backup flags that were dropped or whose environment variables are empty.
+
+    Dropped flags are detected by comparing `config` with the settings stored in `backend`.
+    """
     if not config.backup_url:
         had_backup = backend is not None and any(
             backend.get(Bucket.IDENTITY, key) for key in (PLACE_KEY, ORIGIN_KEY)
@@ -98,7 +101,7 @@ def lost_protections(config: Config, backend: Backend | None) -> Iterator[str]:
 
 
 def protection_family(flags: Container[str]) -> Family:
-    """Return the metric that names the flags whose protection is lost."""
+    """Return the metric that reports which backup flags were dropped."""
     lost = family("etcdpy_backup_protection_lost")
     for flag in WARNINGS:
         lost.add(int(flag in flags), labels(flag=flag))

@@ -1,10 +1,12 @@
-"""A queue for costly work that anyone can request without credentials: password hashes and TLS handshakes.
+"""A fair queue for expensive work that needs no credentials: password hashing and TLS handshakes.
 
 Callers are grouped by a path of keys, for example address, user name and connection. At each level the groups
-take turns, and one that has not had a turn yet goes first. So a flood delays mostly its sender.
+are served round-robin, and a group that has not been served yet goes first. A flood therefore mostly delays
+its own sender.
 
-Under overload the newest go first. Otherwise each caller would be served just before it gives up, and none
-would ever see its result. Every few turns belong to the oldest, so that patient callers do not starve.
+Under overload, the newest groups go first. With FIFO order, each caller would be served just as it times out,
+and none would get a result. Every few turns, the oldest group is served, so that callers with long timeouts
+do not starve.
 """
 
 from __future__ import annotations
@@ -17,14 +19,14 @@ if TYPE_CHECKING:
 
 T = TypeVar("T", bound="Hashable")
 
-# A queue that has not been empty for this time is overloaded. Few clients have a shorter timeout.
+# The queue counts as overloaded after being non-empty for this long. Few clients have a shorter timeout.
 OVERLOAD_S = 0.5
-# Consecutive turns for newcomers, after which the group that has waited longest gets one.
+# Maximum consecutive turns for new groups before the longest-waiting group is served.
 NEWCOMER_TURNS_MAX = 7
 
 
 class CallerQueue(Generic[T]):
-    """Waiting items, each with the keys of its caller. `clock` returns monotonic time in seconds."""
+    """A fair queue of items, grouped by their callers' keys. `clock` returns monotonic time in seconds."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -39,7 +41,7 @@ class CallerQueue(Generic[T]):
         return item in self._paths
 
     def add(self, item: T, *keys: Hashable) -> None:
-        """Add an item that is not in the queue. All items have the same number of keys."""
+        """Add an item that is not yet in the queue. All items must have the same number of keys."""
         assert item not in self._paths, item
         if not self._paths:
             self._empty_at = self._clock()
@@ -50,13 +52,13 @@ class CallerQueue(Generic[T]):
         group.add(item, _LEAF)
 
     def discard(self, item: T) -> None:
-        """Remove an item if it is waiting, for example because its caller has gone."""
+        """Remove an item if it is queued, for example because its caller has disconnected."""
         keys = self._paths.pop(item, None)
         if keys is not None:
             self._root.remove((*keys, item))
 
     def take(self) -> T:
-        """Remove and return the item whose turn it is. The queue must not be empty."""
+        """Remove and return the next item. The queue must not be empty."""
         is_overloaded = self._clock() > self._empty_at + OVERLOAD_S
         item = cast("T", self._root.take_turn(newest_first=is_overloaded))
         self.discard(item)
@@ -64,10 +66,10 @@ class CallerQueue(Generic[T]):
 
 
 class _Group:
-    """The callers with the same first keys. It exists while one of them waits.
+    """The callers that share a key prefix. A group exists as long as it has queued items.
 
     Attributes:
-        members: the groups of the next level, in the order of their arrival or last turn.
+        members: the subgroups, ordered by when they arrived or were last served.
     """
 
     __slots__ = ("_newcomer_turns", "_newcomers", "members")
@@ -92,7 +94,7 @@ class _Group:
             self._newcomers.pop(key, None)
 
     def take_turn(self, *, newest_first: bool) -> Hashable:
-        """Return the item whose turn it is."""
+        """Select the next item and advance the round-robin order."""
         if self._newcomers and self._newcomer_turns < NEWCOMER_TURNS_MAX:
             self._newcomer_turns += 1
             key, _ = self._newcomers.popitem(last=newest_first)

@@ -1,8 +1,8 @@
-"""Applies the committed entries of a member in their order, and returns the results to their proposers.
+"""Applies a member's committed entries in order, and returns the results to their proposers.
 
-Usually they are applied in the turn in which raft commits them. What exceeds the rows of one step, such as a
-backlog or a large entry (`server.apply.stepped_write`), continues as a job of the scheduler. The applied
-index moves only after the last step of an entry.
+Entries are usually applied in the same Raft loop turn that commits them. Work that exceeds one step's row
+budget, such as a backlog or a large entry (`server.apply.stepped_write`), continues as a scheduler job. The
+applied index advances only after the last step of an entry.
 """
 
 from __future__ import annotations
@@ -33,22 +33,22 @@ if TYPE_CHECKING:
     from etcdpy.server.member import Member
     from etcdpy.server.proposals import PendingProposals
 
-# A removed member keeps running for this long after it has applied its removal. So the caller who removed it
-# gets a response, and the other members learn that the removal is committed.
+# How long a member keeps running after applying its own removal. This lets it respond to the client that
+# removed it, and lets its peers learn that the removal is committed.
 REMOVED_STOP_DELAY_S: Final = 1.0
-# Requests whose response may cost much more than their changes.
+# Request kinds whose response can be much more expensive to build than their writes.
 _READING_KINDS: Final = frozenset({"txn", "delete_range"})
-# An entry counts as one more row for each 4 KiB of its data.
+# Each 4 KiB of entry data counts as one extra row in the step budget.
 _ROW_BYTES_SHIFT: Final = 12
 _NAME: Final = "entries"
 
 
 class CommittedEntries:
-    """The entries that are committed and not applied yet. The first one may be partly applied.
+    """The queue of committed entries that are not applied yet. The first entry may be partly applied.
 
     Attributes:
-        waiting: these entries.
-        rows_left: how much more may be applied at once. Each turn of the raft loop and each step resets it.
+        waiting: the queued entries.
+        rows_left: the remaining row budget. It is reset at each Raft loop turn and each scheduler step.
     """
 
     def __init__(self, member: Member, pending: PendingProposals) -> None:
@@ -58,12 +58,13 @@ class CommittedEntries:
         self._job = member.scheduler.job(_NAME, self._step, self.waiting.__len__)
         self.rows_left = member.scheduler.rows_max
         self._awaits_flush = False
-        self._may_derive_history = True  # spares later batches the look-up in uncompiled code
-        # The backend already contains the entries up to here. After a restart they are only counted again.
+        self._may_derive_history = True  # cached, so that later batches skip a lookup in uncompiled code
+        # The backend already contains the entries up to this index. After a restart, they only advance the
+        # applied index.
         self._covered_index = member.state.backend.consistent_index
 
     def add(self, entries: Sequence[Entry]) -> None:
-        """Apply entries after those that are waiting, now or later."""
+        """Queue committed entries and apply as many as the row budget allows."""
         if self._may_derive_history:
             history = self._member.history
             if history.is_deriving:
@@ -74,7 +75,7 @@ class CommittedEntries:
             self._job.wake()
 
     def skip_to(self, index: int) -> None:
-        """Drop all waiting entries, because the state is that of a snapshot at `index` now."""
+        """Drop all queued entries, because a snapshot at `index` has replaced the state."""
         self.waiting.clear()
         self._awaits_flush = False
         self._covered_index = index
@@ -87,7 +88,8 @@ class CommittedEntries:
             lessor.load_some()
             return True
         if self._member.node.has_unsaved_snapshot:
-            # It contains these entries, and raft has its configuration already. Raft adds none meanwhile.
+            # The snapshot includes these entries, and Raft already uses its configuration. Raft commits no
+            # new entries meanwhile.
             return False
         self.rows_left = self._member.scheduler.rows_max
         has_more = self._apply_some()
@@ -95,7 +97,7 @@ class CommittedEntries:
         return has_more
 
     def _apply_some(self) -> bool:
-        """Apply entries until the rows are used up. Return whether that could continue at once."""
+        """Apply entries until the row budget is used up. Return whether more can be applied right away."""
         member, waiting = self._member, self.waiting
         if self._awaits_flush or member.state.lessor.is_loading:
             return False
@@ -105,10 +107,10 @@ class CommittedEntries:
                 entry = waiting.popleft()
                 member.applied_index = entry.index
                 member.applied_term = entry.term
-        finally:  # also if an entry cannot be applied, because the backend contains those before it
+        finally:  # also runs if an entry fails, because the backend contains the earlier ones
             if member.applied_index > self._covered_index:
-                # Until then, the backend is ahead of the entries that are counted again after a restart.
-                # Its index must not go back, or entries would be applied twice after the next crash.
+                # While a restart replays covered entries, the backend is ahead of the applied index. Its
+                # consistent index must not move back, or entries would be applied twice after the next crash.
                 member.state.backend.set_consistent(member.applied_index, member.applied_term)
         if member.state.hub.pending_revisions:
             member.background.watch_delivery.deliver()
@@ -141,7 +143,7 @@ class CommittedEntries:
         elif entry.data:
             return self._apply_request(entry)
         elif member.is_leader and entry.term == member.raft_term and not member.state.lessor.is_primary:
-            # The first entry of this leader's term. From now on it decides when leases expire.
+            # This is the first entry of this leader's term. From now on, this member manages lease expiry.
             member.state.lessor.promote(member.clock(), member.lease_extension_s)
         return True
 
@@ -168,12 +170,12 @@ class CommittedEntries:
         return result is not None
 
     def _flush(self) -> None:
-        """Flush the entries before a large one, which continues then."""
+        """Flush the earlier entries before a large entry starts staging, then resume that entry."""
         member = self._member
         backend = member.state.backend
 
         def flushed(error: BackendError | None) -> None:
-            # After an error the member ends, or a snapshot has replaced the backend.
+            # On error, the member is exiting or a snapshot has replaced the backend.
             if error is None and member.state.backend is backend:
                 self._awaits_flush = False
                 self._job.wake()
@@ -198,7 +200,7 @@ class CommittedEntries:
                 lambda: None if proposal is None else proposal.done(result)
             )
         elif proposal is None:
-            if isinstance(result.response, LargeTxnResponse):  # its proposal has timed out between two steps
+            if isinstance(result.response, LargeTxnResponse):  # the proposal timed out between steps
                 result.response.close()
         elif kind == "compaction" and request.physical and error is None:
             member.background.compactions.when_finished(lambda: proposal.done(result))
@@ -211,7 +213,8 @@ class CommittedEntries:
         proposal = self._pending.take(entry.data)
         error: Exception | None = None
         if is_covered:
-            # Raft has started with the configuration after all covered changes. Node id 0 changes nothing.
+            # Raft started with the configuration that already includes this change. Node ID 0 makes it a
+            # no-op.
             change = replace(change, node_id=0)
         else:
             try:

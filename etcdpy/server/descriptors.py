@@ -1,4 +1,4 @@
-"""Divides the file descriptors of the process between clients, peers and files."""
+"""Divides the process's file descriptors among clients, peers and files."""
 
 from __future__ import annotations
 
@@ -6,28 +6,28 @@ import resource
 
 # Reserved for logs, peers and snapshots, as in etcd.
 RESERVED_DESCRIPTORS = 150
-# Connections of peers within that reserve. Raft needs at most eight for each peer: two streams, four pipeline
-# workers, a probe and a snapshot.
+# Peer connections within `RESERVED_DESCRIPTORS`. Raft needs at most eight per peer: two streams, four
+# pipeline workers, a probe and a snapshot.
 PEER_CONNECTIONS_MIN = 100
 # Forwarded requests get a quarter of the descriptors above `_SMALL_LIMIT`, up to this number. An etcd
-# follower opens a connection for each concurrent renewal, and keeps up to 1,024 of them.
+# follower opens one connection per concurrent lease renewal, and keeps up to 1,024 open.
 FORWARDING_CONNECTIONS_MAX = 4096
 _SMALL_LIMIT = 1024
 
 
 def descriptors_max() -> int:
-    """Return the number of file descriptors that this process may have."""
+    """Return the maximum number of file descriptors that this process may open."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return soft if soft != resource.RLIM_INFINITY else (1 << 20) + RESERVED_DESCRIPTORS
 
 
 def peer_connections_max() -> int:
-    """Return the number of connections with other members."""
+    """Return the maximum number of peer connections."""
     return PEER_CONNECTIONS_MIN + _forwarding_connections()
 
 
 def client_connections_max() -> int:
-    """Return the number of connections of clients."""
+    """Return the maximum number of client connections."""
     return max(descriptors_max() - RESERVED_DESCRIPTORS - _forwarding_connections(), 1)
 
 

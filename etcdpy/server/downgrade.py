@@ -1,4 +1,4 @@
-"""Downgrade requests of clients: validate, enable or cancel a downgrade by one minor version.
+"""Handles client requests to validate, enable or cancel a downgrade by one minor version.
 
 An enabled downgrade is a job in the replicated state. While it exists, the leader lowers the cluster version
 (`background.cluster_version`), so that members of the older release can join. The leader removes the job when
@@ -52,7 +52,7 @@ class Downgrades:
         self._member.confirm_read(confirmed)
 
     def _enable(self, request: pb.DowngradeRequest, done: Done) -> None:
-        """Validate a downgrade. Enable it unless the client has only requested the validation."""
+        """Validate a downgrade, then enable it unless the action is VALIDATE."""
         try:
             target = self._check(request.version)
         except ServerError as error:

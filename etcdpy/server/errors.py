@@ -1,16 +1,16 @@
-"""Errors with which a member refuses requests, named as in etcd, and errors that end a member.
+"""Errors with which a member rejects requests, named as in etcd, and fatal errors that stop a member.
 
-`etcdpy.rpc.grpc.errors` maps them to gRPC codes and texts. The classes have no attributes. An error that is
-found while an entry is applied is the same on every member; it is returned in the `Result` of the request.
+`etcdpy.rpc.grpc.errors` maps them to gRPC codes and messages. The classes have no attributes. An error raised
+while applying an entry is the same on every member, and is returned in the request's `Result`.
 """
 
 
 class ServerError(Exception):
-    """Base of the errors with which a member refuses a request."""
+    """Base class for errors with which a member rejects a request."""
 
 
 class InvalidRequest(ServerError):
-    """Base of errors that are found in the request itself, before it is proposed."""
+    """Base class for validation errors, which are detected before the request is proposed."""
 
 
 class EmptyKey(InvalidRequest):
@@ -42,15 +42,15 @@ class DuplicateKey(InvalidRequest):
 
 
 class InvalidSortOption(InvalidRequest):
-    """The sort order or target is not a value of its enum."""
+    """The sort order or sort target is not a valid enum value."""
 
 
 class InvalidClientApiVersion(InvalidRequest):
-    """The metadata `client-api-version` is not UTF-8."""
+    """The `client-api-version` metadata is not valid UTF-8."""
 
 
 class WatchCanceled(ServerError):
-    """The call of a Watch stream was cancelled."""
+    """The Watch RPC was canceled."""
 
 
 class RequestTooLarge(ServerError):
@@ -66,7 +66,7 @@ class NoSpace(ServerError):
 
 
 class NoRoomToDelete(ServerError):
-    """A request deletes so many keys that their tombstones would fill the volume. etcd has no such error."""
+    """The tombstones of a large delete would fill the volume. etcd has no such error."""
 
     def __init__(self, keys_max: int) -> None:
         super().__init__(
@@ -108,7 +108,7 @@ class RaftStopped(ServerError):
 
 
 class ProposalDropped(ServerError):
-    """Raft refused a proposal: leadership is being transferred, or the uncommitted log is full."""
+    """Raft dropped a proposal because leadership is being transferred or the uncommitted log is full."""
 
 
 class Timeout(ServerError):
@@ -116,11 +116,11 @@ class Timeout(ServerError):
 
 
 class TimeoutDueToLeaderFail(Timeout):
-    """A request was lost with its leader, or timed out around an election. It may still be applied."""
+    """A request was lost in a leader failure or timed out around an election. It may still be applied."""
 
 
 class TimeoutDueToConnectionLost(Timeout):
-    """Timeout while the connection to the leader, or to a quorum, was down."""
+    """A request timed out while the connection to the leader or to a quorum was down."""
 
 
 class TimeoutWaitAppliedIndex(Timeout):
@@ -144,7 +144,7 @@ class CallerDeadline(ServerError):
 
 
 class NotSupportedForLearner(ServerError):
-    """A learner does not serve this call."""
+    """A learner does not serve this RPC."""
 
 
 class BadLeaderTransferee(ServerError):
@@ -152,7 +152,7 @@ class BadLeaderTransferee(ServerError):
 
 
 class UnknownMethod(ServerError):
-    """The action of a request is not a value of its enum."""
+    """The request's action is not a valid enum value."""
 
 
 class Unhealthy(ServerError):
@@ -196,14 +196,14 @@ class NoInflightDowngrade(ServerError):
 
 
 class PermanentlyRemoved(Exception):
-    """The cluster has removed this member. It ends, and its data is no longer needed."""
+    """The cluster has removed this member. The member exits, and its data is no longer needed."""
 
     def __init__(self) -> None:
         super().__init__("the member has been permanently removed from the cluster")
 
 
 class UnreadableEntry(Exception):
-    """This member cannot apply a committed entry. Skipping the entry would make the members differ."""
+    """This member cannot apply a committed entry. Skipping the entry would make the members diverge."""
 
     def __init__(self, index: int, term: int, reason: Exception) -> None:
         super().__init__(

@@ -1,8 +1,8 @@
-"""Handling of uncaught exceptions, of Python's warnings, and of failed memory allocations.
+"""Handles uncaught exceptions, Python warnings and failed memory allocations.
 
-Exceptions and warnings are written to the member's log. If the process permanently runs out of memory, it
-exits: every callback would fail from then on, and a member that seems alive but answers no requests is worse
-than one that has ended. Nothing is lost, because everything acknowledged is in the write-ahead log.
+Exceptions and warnings are written to the member's log. If the process stays out of memory, it exits: every
+callback would fail from then on, and a member that looks alive but serves no requests is worse than one that
+is down. No data is lost, because every acknowledged write is in the WAL.
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ if TYPE_CHECKING:
     from etcdpy.logs.logger import Logger
     from etcdpy.server.member import Member
 
-# Released when an allocation fails, so that the connection can be closed and the last log line written.
-# `bytes` does not write the zeros, so it costs address space only.
+# Emergency memory, released when an allocation fails so that the connection can be closed and a last log line
+# written. `bytes` does not touch the pages, so the reserve only costs address space.
 RESERVE_BYTES = 4 << 20
-# A process that cannot allocate this much exits.
+# The process exits if it cannot allocate this many bytes.
 NEEDED_BYTES = 8 << 20
-# Time until the connection with the too large request is closed and its buffers are free again.
+# Time allowed for closing the connection with the oversized request and freeing its buffers.
 CLOSING_S = 0.05
 EXIT_FAILURE = 1
 
 
 class ExceptionHandler:
-    """Exception handler of the event loop.
+    """The event loop's exception handler.
 
     Attributes:
-        member: fails if an exception, for example in a client's call, shows that its database is damaged.
+        member: the member to stop if an exception, for example in a client RPC, indicates database damage.
     """
 
     def __init__(self, log: Logger) -> None:
@@ -42,7 +42,7 @@ class ExceptionHandler:
         self._reserve: bytes | None = bytes(RESERVE_BYTES)
 
     def __call__(self, loop: AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Log an uncaught exception. The event loop closes the connection that has raised it."""
+        """Log an uncaught exception. The event loop closes the connection that raised it."""
         error: Exception | None = context.get("exception")
         if not isinstance(error, MemoryError):
             is_damage = self.member is not None and error is not None and self.member.fail_if_damaged(error)
@@ -61,7 +61,7 @@ class ExceptionHandler:
         self._reserve = bytes(RESERVE_BYTES)
 
     def exit_if_out_of_memory(self, needed_bytes: int = NEEDED_BYTES) -> None:
-        """Exit at once if no more memory can be allocated. A clean shutdown would need some."""
+        """Exit immediately if memory cannot be allocated, since a graceful shutdown also needs memory."""
         try:
             bytes(needed_bytes)
         except MemoryError:
@@ -90,7 +90,7 @@ class _LogHandler(logging.Handler):
 
 
 def capture_python_logs(log: Logger) -> None:
-    """Write warnings and log records of Python and its libraries to `log`, not as text to stderr."""
+    """Send Python warnings and `logging` records to `log` instead of printing them to stderr."""
 
     def show(
         message: Warning | str,

@@ -1,7 +1,7 @@
-"""Where a package can add replicated data of its own to a member. The only one is the v2 API (`etcdpy.v2`).
+"""The extension point for adding replicated data to a member. Only the v2 API (`etcdpy.v2`) uses it.
 
-The data is stored in the member's backend, changed by entries of the log, and sent to other members with raft
-snapshots. `Runtime` gets the class of the extension; nothing else in `server` knows what it stores.
+The data is stored in the member's backend, modified by log entries, and sent to other members in Raft
+snapshots. `Runtime` receives the extension class; nothing else in `server` depends on what it stores.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ class CorruptExtension(Exception):
 
 
 class Extension:
-    """The data of an extension on top of a backend. This base class is the extension that has no data.
+    """An extension's data, stored in a backend. This base class is a no-op extension without data.
 
     Args:
         buckets: the backend, or a view of it.
         membership: the membership in the same backend.
-        replaced: the previous data, if a received snapshot has replaced the backend.
+        replaced: the previous instance, if a received snapshot has replaced the backend.
     """
 
     def __init__(
@@ -42,7 +42,7 @@ class Extension:
         return Result(error=NotSupported(request.Method))
 
     def due_entry(self, now: float) -> Callable[[int], bytes] | None:
-        """Return an entry that the leader has to propose now, as a function of its request id."""
+        """Return a function that builds an entry from a request ID if the leader must propose one now."""
         return None
 
     def snapshot_data(self) -> bytes:
@@ -51,4 +51,4 @@ class Extension:
 
     @staticmethod
     def import_snapshot(data: bytes, buckets: BucketWriter) -> None:
-        """Write what the extension stores in the data of a raft snapshot into an empty backend."""
+        """Import the extension's part of a Raft snapshot's data into an empty backend."""

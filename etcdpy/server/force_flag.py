@@ -1,8 +1,8 @@
-"""Notices that `--force-new-cluster` has stayed in a member's settings.
+"""Detects a `--force-new-cluster` flag that was left in a member's settings.
 
-At each start the flag removes all other members, and with them the writes that this member has missed. A file
-beside the log exists while every start since the flag's first use has had it. Such a member asks the other
-voters before it forces again (`join.force_check`).
+At each startup, the flag removes all other members, which discards the writes that this member has missed. A
+marker file in the WAL directory records that the previous startup used the flag. If the marker exists, the
+member checks with the other voters before it forces a new cluster again (`join.force_check`).
 """
 
 from __future__ import annotations
@@ -17,15 +17,16 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.logs.logger import Logger
 
-# In the directory of the log.
+# Marker file in the WAL directory: the previous startup used the flag.
 FORCED_NAME = "forced"
-# In the data directory: a start script has set the flag for the next start only (`deploy/kubernetes`).
+# Marker file in the data directory: a startup script has set the flag for one startup only
+# (`deploy/kubernetes`).
 ONCE_NAME = "force-new-cluster.once"
 WARNING_INTERVAL_S = 60.0
 
 
 def is_repeated(config: Config, files: wal.Files, wal_dir: Path) -> bool:
-    """Return whether the flag is set now, and was set at the previous start."""
+    """Return whether the flag is set now and was also set at the previous startup."""
     return (
         config.force_new_cluster
         and FORCED_NAME in files.list_directory(wal_dir)
@@ -34,10 +35,10 @@ def is_repeated(config: Config, files: wal.Files, wal_dir: Path) -> bool:
 
 
 class ForceFlag:
-    """Records the flag at a start, and warns while it endangers other members.
+    """Records the flag at startup, and warns while it puts other members at risk.
 
     Attributes:
-        is_left_set: whether the next start must be expected to have the flag too.
+        is_left_set: whether the flag will probably still be set at the next startup.
     """
 
     def __init__(self, config: Config, files: wal.Files, wal_dir: Path, log: Logger) -> None:
@@ -51,11 +52,11 @@ class ForceFlag:
             return
         try:
             wal.replace_file(files, path, b"")
-        except OSError as error:  # a recovery must not fail for this
+        except OSError as error:  # a failed marker write must not block the recovery
             log.warn("failed to record the use of --force-new-cluster", path=str(path), error=error)
 
     def tick(self, now: float, member_count: int) -> None:
-        """Warn regularly while the member has the flag and is not alone."""
+        """Warn periodically while the flag is set and the cluster has other members."""
         if self.is_left_set and member_count > 1 and now >= self._warn_at:
             self._warn_at = now + WARNING_INTERVAL_S
             self._log.warn(

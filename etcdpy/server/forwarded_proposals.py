@@ -1,8 +1,8 @@
-"""Keeps the proposals that followers forward during a change of leader, which raft would drop.
+"""Buffers the proposals that followers forward during a leader change, which Raft would otherwise drop.
 
-A leader takes no proposals while it transfers its leadership, and then knows no leader for a moment. The
-followers learn of it later. What they send until then waits here and goes to the next leader. This is the
-only copy of such a proposal, so it is still applied at most once.
+A leader accepts no proposals while it transfers leadership, and briefly has no leader afterwards. Followers
+find out later. Proposals that they forward in the meantime wait here and then go to the new leader. The
+buffer holds the only copy of each proposal, so it is still applied at most once.
 """
 
 from __future__ import annotations
@@ -18,23 +18,23 @@ if TYPE_CHECKING:
     from etcdpy.raft.messages import Message
     from etcdpy.raft.raw_node import RawNode
 
-# Further proposals are dropped while those that wait hold so much memory.
+# Buffer size limit. Further proposals are dropped while the buffer is full.
 HELD_BYTES_MAX: Final = 64 << 20
 
 
 class ForwardedProposals:
-    """PROP messages that wait until raft takes proposals again, for `held_s_max` at most."""
+    """Buffers PROP messages until Raft accepts proposals again, for at most `held_s_max` seconds."""
 
     def __init__(self, node: RawNode, clock: Callable[[], float], held_s_max: float) -> None:
         self._node = node
         self._clock = clock
         self._held_s_max = held_s_max
         self._bytes = 0
-        # Each message with the time of its arrival.
+        # (arrival time, message) pairs.
         self.held: deque[tuple[float, Message]] = deque()
 
     def step(self, message: Message) -> None:
-        """Pass a PROP message to raft, now or later."""
+        """Pass a PROP message to Raft, or buffer it if Raft is not accepting proposals."""
         if not self.held and self._node.takes_proposals:
             self._node.step(message)
         elif self._bytes <= HELD_BYTES_MAX:
@@ -42,13 +42,13 @@ class ForwardedProposals:
             self._bytes += _size_of(message)
 
     def release(self) -> None:
-        """Pass the waiting messages to raft, if it takes them."""
+        """Pass the buffered messages to Raft if it accepts proposals again."""
         self.expire()
         while self.held and self._node.takes_proposals:
             self._node.step(self._pop())
 
     def expire(self) -> None:
-        """Drop the messages that have waited too long. Their clients may have got an error."""
+        """Drop the messages that have waited too long. Their clients may already have received an error."""
         while self.held and self._clock() - self.held[0][0] > self._held_s_max:
             self._pop()
 

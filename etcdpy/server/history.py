@@ -1,13 +1,13 @@
-"""The history id, which distinguishes clusters that were bootstrapped or restored with the same flags.
+"""The history ID, which distinguishes clusters that were bootstrapped or restored with the same flags.
 
-Cluster id and member ids follow from the flags, and so do the first entries of the log. The first normal
-entry with data contains a request id, which has the time of its proposal. The history id is a digest of that
-entry, taken when it is committed. A member that does not apply this entry itself has no id until the sender
-of an installed snapshot supplies one. Members send the id in a header (`peer.headers`), and refuse each other
-if both have one and the two differ.
+The cluster ID, the member IDs and the first log entries are all determined by the flags. The first normal
+entry with data is unique, however, because its request ID contains a timestamp. The history ID is a digest of
+that entry, computed when it is committed. A member that does not apply this entry itself gets the ID from the
+sender of a snapshot. Members send the ID in a header (`peer.headers`), and reject each other if both have an
+ID and the IDs differ.
 
-The id is stored in the directory of the log, so it is moved, copied and deleted together with the log. Every
-failure here leaves the member without an id, never with a wrong one, because that would cut it off.
+The ID is stored in the WAL directory, so it is moved, copied and deleted along with the WAL. Any failure here
+leaves the member without an ID, never with a wrong one, because a wrong ID would isolate the member.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 HISTORY_NAME = "history"
 NO_HISTORY = 0
-# A failed write is repeated, and a refusal is logged again, after this time.
+# Interval for retrying a failed write of the ID and for logging conflicts again.
 REPEAT_S = 10.0
 
 REFUSED = (
@@ -42,16 +42,16 @@ REMEDY = (
 
 
 class History:
-    """The history id of one member, and the peers that have another one.
+    """A member's history ID, and the peers whose ID differs.
 
     Args:
-        snapshot_index: index of the raft snapshot from which the member starts.
+        snapshot_index: index of the Raft snapshot from which the member starts.
 
     Attributes:
         is_deriving: whether the member has yet to apply the first normal entry with data.
-        id: `NO_HISTORY` while it is unknown.
-        foreign: the history ids of the peers that are refused, by member id.
-        on_learned: called when `id` has changed.
+        id: the history ID, or `NO_HISTORY` while it is unknown.
+        foreign: the history IDs of the rejected peers, by member ID.
+        on_learned: called when `id` changes.
     """
 
     def __init__(self, files: wal.Files, wal_dir: Path, log: Logger, snapshot_index: int) -> None:
@@ -61,7 +61,7 @@ class History:
         self.is_deriving = False
         self.foreign: dict[int, int] = {}
         self.on_learned: Callable[[], None] = lambda: None
-        self._offered: dict[int, int] = {}  # by the index of a snapshot that is not installed yet
+        self._offered: dict[int, int] = {}  # history IDs by the index of a pending snapshot
         self._is_unsaved = False
         self._repeat_at = 0.0
         self.id = NO_HISTORY
@@ -74,7 +74,7 @@ class History:
     # Learning the id.
 
     def derive(self, committed: Iterable[Entry]) -> None:
-        """Take the id from the first normal entry with data. Call it before these entries are applied."""
+        """Derive the ID from the first normal entry with data. Call this before applying the entries."""
         for entry in committed:
             if is_request(entry):
                 self.is_deriving = False
@@ -82,9 +82,9 @@ class History:
                 return
 
     def verify(self, log: Iterable[Entry]) -> None:
-        """Discard the stored id unless it is that of a log which begins at its bootstrap or restore.
+        """Discard the stored ID unless it matches `log`, which must start at its bootstrap or restore.
 
-        The file of an earlier cluster stays if a restored directory is copied over the old one.
+        A stale ID file is left behind if a restored directory is copied over the old one.
         """
         first = next(filter(is_request, log), None)
         if self.id and (first is None or _digest(first) != self.id):
@@ -93,14 +93,14 @@ class History:
             wal.remove_file(self._files, self._path)
 
     def offer(self, snapshot_index: int, history_id: int) -> None:
-        """Record the id of a snapshot's sender. It only counts once that snapshot is installed."""
+        """Record the history ID of a snapshot's sender. It takes effect once the snapshot is installed."""
         if history_id:
             self._offered[snapshot_index] = history_id
             if not self.id:
-                self._write(history_id, snapshot_index)  # the next start may complete the installation
+                self._write(history_id, snapshot_index)  # in case a restart completes the install
 
     def snapshot_installed(self, index: int) -> None:
-        """Take the id that came with a snapshot. If there was none, the member keeps its own."""
+        """Adopt the history ID that came with a snapshot. If there was none, keep the current ID."""
         self.is_deriving = False
         self._learn(self._offered.get(index, self.id))
         self._offered = {later: value for later, value in self._offered.items() if later > index}
@@ -124,11 +124,11 @@ class History:
             self._log_conflict(member_id)
 
     def is_refused(self, voters: Collection[int]) -> bool:
-        """Return whether the voters that do not have another history are too few for a quorum."""
+        """Return whether so many voters have a different history that the rest cannot form a quorum."""
         return bool(self.foreign) and 2 * len(self.foreign.keys() & voters) >= len(voters)
 
     def tick(self, now: float) -> None:
-        """Repeat a failed write, and the log lines about conflicts."""
+        """Retry a failed write of the ID, and log the current conflicts again."""
         if now < self._repeat_at:
             return
         self._repeat_at = now + REPEAT_S
@@ -149,7 +149,7 @@ class History:
             remedy=REMEDY,
         )
 
-    # The file: the id, the index of the snapshot that it requires or 0, and a CRC-32, in hexadecimal.
+    # File format: the ID, the index of the snapshot that it depends on (or 0), and a CRC-32, in hexadecimal.
 
     def _read(self) -> tuple[int, int]:
         try:
@@ -165,7 +165,7 @@ class History:
         return history_id, index
 
     def _write(self, history_id: int, required_index: int = 0) -> bool:
-        """Store an id and return whether that succeeded. A full disk must not stop entries being applied."""
+        """Store an ID and return whether that succeeded. A full disk must not block applying entries."""
         try:
             wal.replace_file(self._files, self._path, _encode(history_id, required_index))
         except OSError as error:
@@ -180,7 +180,7 @@ def is_foreign(own_id: int, other_id: int) -> bool:
 
 
 def is_request(entry: Entry) -> bool:
-    """Return whether an entry is a normal one with data."""
+    """Return whether an entry is a normal entry with data."""
     return entry.type is EntryType.NORMAL and bool(entry.data)
 
 

@@ -1,4 +1,4 @@
-"""The proposals of a member that raft has not taken yet: there is no leader, or the member is behind."""
+"""Queues proposals that Raft has not accepted yet, because there is no leader or the member is behind."""
 
 from __future__ import annotations
 
@@ -15,29 +15,29 @@ if TYPE_CHECKING:
     from etcdpy.raft.raw_node import RawNode
     from etcdpy.server.proposals import PendingProposals
 
-# Memory of a waiting proposal besides its data: the call, its callbacks and the pending proposal.
+# Memory overhead per queued proposal: the RPC, its callbacks and the `PendingProposal`.
 PROPOSAL_OVERHEAD_BYTES: Final = 1024
-# More requests than this are passed to raft in parts, one after the other. A follower forwards each part in
-# one message, which has to fit the limits of the peer port.
+# A larger backlog is passed to Raft in batches of this size, one at a time. A follower forwards each batch in
+# one message, which must fit the peer port's size limit.
 PART_BYTES: Final = 16 << 20
 
 
 class Inbox:
-    """The data of log entries in the order of their proposal, which is also the order of their timeouts.
+    """Entry data in proposal order, which is also the order in which the proposals time out.
 
     Args:
-        on_taken: called with the entries that raft has taken.
+        on_taken: called with the entries that Raft has accepted.
 
     Attributes:
         requests: normal entries, which any leader may append.
-        decisions: entries that only this member may append as the leader of one term, with that term.
-        changes: configuration changes by their data.
-        request_bytes: the memory that `requests` hold.
+        decisions: (term, data) pairs that may only be appended while this member is the leader of that term.
+        changes: configuration changes, keyed by their encoded data.
+        request_bytes: the memory used by `requests`.
     """
 
     def __init__(self, pending: PendingProposals, on_taken: Callable[[list[bytes]], None]) -> None:
         self._pending = pending
-        self._part_end = b""  # the last request of the part that has to be answered before the next one
+        self._part_end = b""  # last request of the current batch; the next batch waits for its result
         self._on_taken = on_taken
         self.requests: deque[bytes] = deque()
         self.decisions: list[tuple[int, bytes]] = []
@@ -49,7 +49,7 @@ class Inbox:
         self.request_bytes += len(data) + PROPOSAL_OVERHEAD_BYTES
 
     def propose_requests(self, node: RawNode) -> None:
-        """Pass the requests to raft. They stay here if it refuses them, as during a change of leader."""
+        """Pass the requests to Raft. They stay queued if Raft drops them, as during a leader change."""
         if self._part_end:
             if self._part_end in self._pending:
                 return
@@ -69,11 +69,11 @@ class Inbox:
         self._part_end = datas[-1]
 
     def _first_part(self) -> list[bytes]:
-        """Return the first requests, about `PART_BYTES`."""
+        """Return the oldest requests, about `PART_BYTES` in total."""
         part: list[bytes] = []
         size = 0
         for data in self.requests:
-            # The copies of a repeated login are not pending, and have to stay beside it.
+            # Do not split a repeated login from its copies, which are not in `_pending`.
             if size >= PART_BYTES and part[-1] in self._pending and data in self._pending:
                 break
             part.append(data)
@@ -81,7 +81,7 @@ class Inbox:
         return part
 
     def propose_changes(self, node: RawNode) -> None:
-        """Pass the configuration changes to raft, as far as it takes them."""
+        """Pass the configuration changes to Raft until it drops one."""
         try:
             for data, change in list(self.changes.items()):
                 node.propose_conf_change(change)
@@ -91,7 +91,7 @@ class Inbox:
             pass
 
     def propose_decisions(self, node: RawNode, led_term: int) -> list[bytes]:
-        """Pass the decisions of the term in which this member leads to raft. Drop and return the others."""
+        """Pass the leader-only proposals of `led_term` to Raft. Remove and return those of other terms."""
         current = [data for term, data in self.decisions if term == led_term != 0]
         outdated = [data for term, data in self.decisions if term != led_term or not term]
         self.decisions = []
@@ -100,12 +100,12 @@ class Inbox:
                 node.propose(current)
                 self._on_taken(current)
             except ProposalDropped:
-                # Raft takes them later in this term, or the next leader decides again.
+                # Retry later in this term. If the term ends first, the next leader makes its own decision.
                 self.decisions = [(led_term, data) for data in current]
         return outdated
 
     def withdraw(self, data: bytes) -> bool:
-        """Remove the oldest pending proposal, if it is still here. Return whether it was."""
+        """Remove the oldest pending proposal if it is still queued, and return whether it was."""
         was_waiting = False
         for copy in repeat_login(data):
             if self.requests and self.requests[0] == copy:

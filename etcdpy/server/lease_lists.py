@@ -1,6 +1,6 @@
-"""Lists all leases, or all keys of one, in steps (`server.apply.steps`).
+"""Lists all leases, or all keys of one lease, in steps (`server.apply.steps`).
 
-Each list shows one moment: the first step copies the references, the others sort and encode them.
+Each list is a point-in-time view: the first step copies the references, and later steps sort and encode them.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ if TYPE_CHECKING:
 
 
 def list_leases(leases: list[Lease], rows_max: int, add: Callable[[list[int]], None]) -> Steps[None]:
-    """Pass the ids of leases to `add` in pieces, the earliest deadline first."""
+    """Pass lease IDs to `add` in batches, earliest deadline first."""
     pairs = ((lease.expires_at, lease.id) for lease in leases)
     return _sort(pairs, rows_max, lambda piece: add([lease_id for _, lease_id in piece]))
 
 
 def list_keys(lease: Lease, rows_max: int, add: Callable[[list[bytes]], None]) -> Steps[None]:
-    """Pass the keys that a lease has now to `add` in pieces, in order."""
+    """Pass the keys currently attached to a lease to `add` in sorted batches."""
     return _sort(list(lease.keys), rows_max, add)
 
 
 class Listings:
-    """Runs listings. The long ones run one after the other, because each needs memory for all its items."""
+    """Runs listings. Long listings run one at a time, because each holds all its items in memory."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
@@ -77,7 +77,7 @@ class Listings:
 
 
 def _sort(items: Iterable[Any], rows_max: int, add: Callable[[list[Any]], None]) -> Steps[None]:
-    """Sort pieces, then merge them. The merge frees the items as it goes."""
+    """Sort the items in batches, then merge the batches, freeing items as the merge proceeds."""
     unsorted = iter(items)
     runs: list[Iterable[Any]] = []
     while run := sorted(islice(unsorted, rows_max), reverse=True):

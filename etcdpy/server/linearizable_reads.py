@@ -1,9 +1,9 @@
-"""Linearizable reads: requests that wait for a read index, in rounds that many of them share.
+"""Batches linearizable reads into rounds that share one read index request.
 
-A read may be served after the member has applied everything that was committed when the read arrived. Raft's
-ReadIndex returns that index (Raft thesis, section 6.4): the leader notes its commit index and confirms with a
-quorum that it is still the leader. Reads that arrive during a round share the next one, so a thousand reads
-cost one exchange of heartbeats.
+A read may be served once the member has applied everything that was committed when the read arrived. Raft's
+ReadIndex returns that index (Raft thesis, section 6.4): the leader records its commit index and confirms with
+a quorum that it is still the leader. Reads that arrive during a round share the next round, so a thousand
+reads cost one exchange of heartbeats.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from etcdpy.server.errors import Timeout
 
 ReadDone = Callable[[Exception | None], None]
 
-# A round without a response is requested again after this time, because messages may be lost.
+# Retry interval for an unanswered read index request, because messages may be lost.
 RETRY_S: Final = 0.5
 
 
 @dataclass(slots=True)
 class _Round:
-    """One request for a read index. Each attempt has a context (id) of its own."""
+    """One read index request. Each retry has its own context (ID)."""
 
     started_at: float
     requested_at: float
@@ -33,12 +33,12 @@ class _Round:
 
 
 class ReadQueue:
-    """Readers from their arrival until the index that they need has been applied.
+    """Tracks linearizable reads from their arrival until their read index has been applied.
 
     Attributes:
         arrived: readers that wait for the next round.
-        confirmed: readers that wait until an index has been applied, with that index.
-        slow: number of times that a read index was requested again.
+        confirmed: (index, readers) pairs that wait for the index to be applied.
+        slow: number of read index retries.
         failed: number of rounds that timed out.
     """
 
@@ -53,11 +53,11 @@ class ReadQueue:
         self.failed = 0
 
     def add(self, done: ReadDone) -> None:
-        """Call `done` after the next round, when its index has been applied."""
+        """Call `done` once the read index of the next round has been applied."""
         self.arrived.append(done)
 
     def add_leader_check(self, done: ReadDone) -> None:
-        """Call `done` after the next round, whatever has been applied."""
+        """Call `done` once the next round is confirmed, without waiting for its index to be applied."""
         waiting = [done]
 
         def once(error: Exception | None) -> None:
@@ -68,13 +68,13 @@ class ReadQueue:
         self.arrived.append(once)  # starts the round and receives its errors
 
     def wait_for(self, index: int, done: ReadDone) -> None:
-        """Call `done` when `index` has been applied, without a round."""
+        """Call `done` once `index` has been applied, without requesting a read index."""
         self.confirmed.append((index, [done]))
 
     def next_round(self, now: float) -> bytes | None:
         """Start a round if possible and return its context for `RawNode.read_index`.
 
-        None means that no reader waits or that a round is in progress.
+        Return None if no reader is waiting or a round is already in progress.
         """
         if self._round is not None or not self.arrived:
             return None
@@ -84,10 +84,10 @@ class ReadQueue:
         return context
 
     def retry(self, now: float, *, at_once: bool = False) -> bytes | None:
-        """Return a new context if the round in progress should be requested again.
+        """Return a new context if the current round should be retried, or None.
 
         Args:
-            at_once: do not wait for `RETRY_S`, because the leader that has received the request has changed.
+            at_once: retry without waiting for `RETRY_S`, because the leader has changed.
         """
         current = self._round
         if current is None or (not at_once and now - current.requested_at < RETRY_S):
@@ -99,7 +99,7 @@ class ReadQueue:
         return context
 
     def confirm(self, context: bytes, index: int) -> None:
-        """Take raft's response: the readers of this round may be served after `index` has been applied."""
+        """Record Raft's response: this round's readers may be served once `index` has been applied."""
         current = self._round
         if current is None or context not in current.contexts:
             return
@@ -109,14 +109,14 @@ class ReadQueue:
             done(None)
 
     def release(self, applied: int) -> None:
-        """Call the readers whose index has been applied."""
+        """Invoke the callbacks of the readers whose read index has been applied."""
         while self.confirmed and self.confirmed[0][0] <= applied:
             _, readers = self.confirmed.popleft()
             for done in readers:
                 done(None)
 
     def expire(self, now: float) -> None:
-        """Fail the round in progress if it has lasted for the request timeout."""
+        """Fail the current round if it has exceeded the request timeout."""
         current = self._round
         if current is not None and now - current.started_at >= self._timeout_s:
             self._round = None

@@ -1,11 +1,13 @@
-"""Logins and new passwords: bcrypt runs in a worker thread before anything is proposed.
+"""Checks login passwords and hashes new passwords with bcrypt, in a worker thread, before proposing.
 
-So a password never gets into the log, and bcrypt, which is slow on purpose, does not block the event loop.
-The user may be changed or removed while a password is being checked. If the stored hash differs when the
-login has been applied, the login is repeated. Other changes do not count, so they cannot starve logins.
+This keeps plaintext passwords out of the Raft log, and keeps the deliberately slow bcrypt off the event loop.
 
-Passwords wait in a `CallerQueue` until a thread is free. Nothing is hashed or proposed for a caller that has
-gone. The queue needs no limit of its own, because the client port limits the open calls.
+The user may be changed or removed while a password is being checked. If the stored hash has changed by the
+time the login is applied, the login is retried. Other auth changes cause no retry, so they cannot starve
+logins.
+
+Passwords wait in a `CallerQueue` until a thread is free. Nothing is hashed or proposed for an RPC that has
+already ended. The queue needs no size limit, because the client port limits the number of open RPCs.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class Caller(Protocol):
-    """The call that waits for a password; see `rpc.grpc.call.Call`."""
+    """The RPC that waits for a bcrypt result; see `rpc.grpc.call.Call`."""
 
     peer: str
     on_cancel: Callable[[], None] | None
@@ -43,21 +45,21 @@ class Caller(Protocol):
 
 
 class Logins:
-    """Checks and hashes passwords for one member, with at most `threads` jobs of `worker` at once."""
+    """Checks and hashes passwords for one member, running at most `threads` jobs on `worker` at once."""
 
     def __init__(self, member: Member, worker: Worker, threads: int) -> None:
         self._member = member
         self._worker = worker
         self._free_threads = threads
         self._queue: CallerQueue[_Job] = CallerQueue(member.clock)
-        # By connection: the number of its waiting jobs, and the user name that they are queued under.
+        # Per connection: the number of queued jobs, and the user name that they are queued under.
         self._waiting: Counter[Hashable] = Counter()
         self._names: dict[Hashable, str] = {}
 
     def authenticate(self, request: pb.AuthenticateRequest, done: Done, caller: Caller | None = None) -> None:
         """Check a password and create a token. The response is an AuthenticateResponse.
 
-        If the call of `caller` ends first, `done` may not be called.
+        If the caller's RPC ends first, `done` might not be called.
         """
 
         def confirmed(error: Exception | None) -> None:
@@ -74,9 +76,9 @@ class Logins:
         done: Callable[[str | None, Exception | None], None],
         caller: Caller | None = None,
     ) -> None:
-        """Hash a new password. `done` receives the `hashedPassword` to propose instead of it.
+        """Hash a new password. `done` receives the `hashedPassword` to propose in its place.
 
-        If the call of `caller` ends first, `done` is not called.
+        If the caller's RPC ends first, `done` is not called.
 
         Raises:
             PasswordTooLong: bcrypt would ignore the end of the password.
@@ -94,7 +96,7 @@ class Logins:
             elif is_right:
                 self._propose(request.name, applied, done)
             elif request.name == "root" and not prefix:
-                # Earlier releases stored the password of root with the byte order mark of its file.
+                # Earlier releases kept the password file's byte order mark in the root password.
                 self._log_in(request, done, caller, BOM)
             else:
                 self._member.log.warn("invalid authentication was requested", user=request.name)
@@ -132,8 +134,8 @@ class Logins:
     def _add(self, job: _Job, username: str) -> None:
         """Queue a job by address, user name and connection.
 
-        The name is only a claim. All waiting jobs of a connection count for the first one's, so that neither
-        many names nor many connections alone get a client more turns.
+        The user name is unverified. All queued jobs of a connection are filed under the first job's name, so
+        a client cannot get more turns just by using many names or many connections.
         """
         if job.is_abandoned:
             return
@@ -189,7 +191,7 @@ class _Job:
 
 
 def _host_of(peer: str) -> str:
-    """Return an address without its port, which it need not have."""
+    """Return the host part of an address, which may or may not include a port."""
     if peer.startswith("["):
         return peer[1:].partition("]")[0]
     return peer.partition(":")[0] if peer.count(":") == 1 else peer

@@ -1,9 +1,10 @@
-"""Fails the proposals that were lost with their leader, instead of letting them wait for their timeout.
+"""Fails proposals that were lost in a leader change, instead of letting them time out.
 
-A proposal that raft took in an earlier term is either in the log before the first entry of the new leader, or
-not in the log. So it is lost if it is still pending after this member has applied that entry. There is one
-exception: a former leader that still runs forwards what reaches it late, as after a transfer of leadership.
-Therefore its proposals get some more time, and no proposal is ever made again: it could be applied twice.
+A proposal that Raft accepted in an earlier term is either in the log before the new leader's first entry, or
+not in the log at all. It is therefore lost if it is still pending after this member has applied that entry.
+There is one exception: a former leader that is still running forwards late proposals, for example after a
+leadership transfer. Proposals sent to such a leader get a grace period. No proposal is ever retried, because
+it could be applied twice.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ _NAME: Final = "lost_proposals"
 
 
 class _Term:
-    """A term in which raft has taken proposals of this member.
+    """A term in which Raft accepted proposals from this member.
 
     Attributes:
-        heard_at: when the last message of its leader arrived.
-        last_index: the end of the log when no more of the proposals were expected; 0 before that.
+        heard_at: when the last message from the term's leader arrived.
+        last_index: the last log index at the end of the grace period; 0 until then.
     """
 
     def __init__(self, number: int, leader: int, heard_at: float) -> None:
@@ -39,7 +40,7 @@ class _Term:
 
 
 class LostProposals:
-    """Knows in which term raft has taken each pending proposal, and fails those of terms that have ended."""
+    """Tracks the term in which Raft accepted each pending proposal, and fails those from past terms."""
 
     def __init__(self, member: Member, pending: PendingProposals) -> None:
         self._member = member
@@ -49,7 +50,7 @@ class LostProposals:
         self._job = member.scheduler.job(_NAME, self._fail_some, self._lost.__len__)
 
     def handed_over(self, datas: list[bytes]) -> None:
-        """Record that raft has just taken these proposals."""
+        """Record that Raft has just accepted these proposals."""
         node = self._member.node
         term = node.term
         self._pending.set_term(datas, term)
@@ -57,13 +58,13 @@ class LostProposals:
             self.terms.append(_Term(term, node.leader, self._member.clock()))
 
     def received(self, message: Message) -> None:
-        """Record a message of another member. Only while there are `terms`."""
+        """Record a message from a peer. Call this only while `terms` is not empty."""
         term = self.terms[-1]
         if message.from_ == term.leader and message.term == term.number:
             term.heard_at = self._member.clock()
 
     def check(self) -> None:
-        """Fail the proposals that are known to be lost. Called after applied entries and at each tick."""
+        """Fail the proposals that are known to be lost. Called after applying entries and on each tick."""
         member, terms = self._member, self.terms
         while terms and terms[0].number < member.applied_term:
             term = terms[0]
@@ -93,8 +94,8 @@ class LostProposals:
             if proposal is not None:
                 member.metrics.proposals_failed += 1
                 kind = kind_of(proposal.data)
-                if kind:  # etcd counts each request that raft has taken as a success
+                if kind:  # etcd counts every request that Raft accepted as a success
                     member.metrics.requests.observe(kind, member.clock() - proposal.started_at)
                 proposal.done(Result(error=TimeoutDueToLeaderFail()))
-        member.on_work()  # the responses are sent at the end of a turn of the raft loop
+        member.on_work()  # responses are flushed at the end of a Raft loop turn
         return bool(self._lost)

@@ -1,10 +1,10 @@
-"""One member of a cluster: it passes requests, messages and time to raft, and holds the replicated state.
+"""A cluster member: feeds requests, messages and ticks to Raft, and holds the replicated state.
 
-Requests arrive through `propose` and `confirm_read`, messages of other members through `step`, time through
-`tick`. `server.raft_loop` takes raft's output from `next_ready` and passes it to `apply`.
+Requests arrive through `propose` and `confirm_read`, peer messages through `step`, and clock ticks through
+`tick`. `server.raft_loop` takes Raft's output from `next_ready` and passes it to `apply`.
 `server.committed_entries` applies the entries and returns their results.
 
-Everything runs on the event loop. A member has no socket, thread or clock of its own.
+Everything runs on the event loop. A member owns no sockets, threads or clock.
 """
 
 from __future__ import annotations
@@ -60,11 +60,11 @@ if TYPE_CHECKING:
     from etcdpy.server.proposals import Done, RequestIds
     from etcdpy.server.state import State
 
-# New proposals wait while more committed entries than this have not been applied.
+# Backpressure: new proposals wait while more than this many committed entries are unapplied.
 UNAPPLIED_ENTRIES_MAX: Final = 5000
-# With more than this, a follower takes no further entries, so that its log does not grow without limit.
+# With more unapplied entries than this, a follower drops incoming appends to bound the size of its log.
 UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX: Final = 100_000
-# Further proposals are refused while those that raft has not taken hold so much memory.
+# Memory limit for proposals that Raft has not accepted yet. Above it, new proposals are rejected.
 WAITING_BYTES_MAX: Final = 128 << 20
 # A heartbeat is late when this many intervals have passed since the last one.
 LATE_HEARTBEATS: Final = 2
@@ -72,7 +72,7 @@ LATE_HEARTBEATS: Final = 2
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Ids of a member and its cluster."""
+    """The IDs of a member and its cluster."""
 
     member_id: int
     cluster_id: int
@@ -80,22 +80,21 @@ class Identity:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Member:
-    """One member of a cluster. `server.runtime` and `embed` connect it to its surroundings.
+    """One member of a cluster. `server.runtime` and `embed` connect it to the disk, network and clock.
 
     Attributes:
         applied_index: index of the last applied entry; `applied_term` is its term.
-        is_learner: whether this member has no vote.
-        is_overloaded: whether the backend's disk is so far behind that new writes wait.
-        is_short_of_disk: whether each new write has to be compared with the room on the volumes.
-        is_stopped: whether the member has ended. Its log and backend may be closed at any time.
-        leader_found_at: when the present leader was found, on this member's clock.
-        outgoing_snapshots: number of snapshots that are being sent to followers. The log after them must be
-            kept.
+        is_learner: whether this member is a non-voting learner.
+        is_overloaded: whether backend flushes are so far behind that new writes must wait.
+        is_short_of_disk: whether each new write must be checked against the free disk space.
+        is_stopped: whether the member has stopped. Its WAL and backend may then be closed at any time.
+        leader_found_at: when the current leader became known, on this member's clock.
+        outgoing_snapshots: number of snapshots being sent to followers. The entries after them must be kept.
         snapshot_sent_at: when the last snapshot was sent to a follower, on this member's clock.
-        on_work: called when raft may have new output; wakes the raft loop.
-        on_applied: called when entries have been applied outside of a turn of the raft loop.
-        on_failure: called once with the error that ends the member.
-        install_snapshot: replaces the database with that of a received snapshot and returns the new state.
+        on_work: called when Raft may have new output; wakes the Raft loop.
+        on_applied: called when entries have been applied outside a Raft loop turn.
+        on_failure: called once with the fatal error that stops the member.
+        install_snapshot: replaces the database with a received snapshot and returns the new state.
     """
 
     background: BackgroundTasks
@@ -185,19 +184,21 @@ class Member:
 
     @property
     def is_confirmed_leader(self) -> bool:
-        """Whether this member is the leader, and any successor will honour a renewal that it confirms now.
+        """Whether this member is the leader and any successor will honor a lease renewal confirmed now.
 
-        The target of a transfer may take over at any later time. If it is a member of etcd, a renewal there
-        cancels the extension of the lease, which was to cover this member's renewals.
+        This is false during a leadership transfer, because the target may take over at any later time. If the
+        target is a Go member, a renewal there cancels the lease extension that was meant to cover this
+        member's renewals.
         """
         return self.node.is_leader_without_transfer and self.quorum_contact.is_recent()
 
     @property
     def lease_extension_s(self) -> float:
-        """What this member adds to all leases as a new leader, because the former one may still renew them.
+        """The time that a new leader adds to all leases, because the old leader may still renew them.
 
-        Leaders of this release do that for less than one election timeout (`server.quorum_contact`), those of
-        etcd and of earlier releases for two. Before an ordinary election, the first of them has passed.
+        A deposed leader of this release stops renewing within one election timeout (`server.quorum_contact`).
+        etcd and earlier etcdpy releases take two. In a normal (not early) election, one timeout has already
+        passed.
         """
         return (2 if self.node.is_elected_early else 1) * self.config.election_timeout_ms / 1000
 
@@ -208,12 +209,12 @@ class Member:
 
     @property
     def pending_bytes(self) -> int:
-        """Size of the proposals that have not been applied."""
+        """Total size in bytes of the proposals that have not been applied."""
         return self._pending.size_bytes
 
     @property
     def slow_reads(self) -> int:
-        """Number of times that a read index was requested again."""
+        """Number of read index retries."""
         return self._reads.slow
 
     @property
@@ -226,19 +227,20 @@ class Member:
     def propose(
         self, kind: str, data: bytes, done: Done, info: AuthInfo = NO_USER, *, as_leader: bool = False
     ) -> None:
-        """Propose a request. `done` is called once, with its result or with the error.
+        """Propose a request. `done` is called once, with the result or the error.
 
         Args:
             kind: field name in InternalRaftRequest.
-            data: the request in canonical form. All members decode it from the entry, this one too.
-            done: called on the event loop, after this member has applied the entry.
-            info: the user, while auth is enabled.
+            data: the request in canonical form. Every member, including this one, decodes it from the entry.
+            done: called on the event loop after this member has applied the entry.
+            info: the user, if auth is enabled.
             as_leader: see `propose_as_leader`.
         """
         if self.is_stopped:
             done(Result(error=Stopped()))
             return
-        # Leases that are not revoked hold the memory and keys that slow the member down.
+        # Revocations may bypass the limit, because unrevoked leases hold memory and keys that add to the
+        # load.
         if (
             self._inbox.request_bytes > WAITING_BYTES_MAX
             and not as_leader
@@ -262,11 +264,11 @@ class Member:
         self.on_work()
 
     def propose_entry(self, encode: Callable[[int], bytes], done: Done, *, as_leader: bool = False) -> None:
-        """Propose an entry of the extension, whose size is not limited here.
+        """Propose an entry for the extension. Its size is not checked here.
 
         Args:
-            encode: returns the data of the entry for a request id.
-            done: called once, with what the extension returns for the request, or with the error.
+            encode: builds the entry data from a request ID.
+            done: called once, with the extension's result or the error.
             as_leader: see `propose_as_leader`.
         """
         if self.is_stopped:
@@ -284,28 +286,27 @@ class Member:
         self.on_work()
 
     def propose_internal(self, kind: str, message: Message, done: Done | None = None) -> None:
-        """Propose a request of the server itself, with the permissions of root."""
+        """Propose a request on behalf of the server itself, with root permissions."""
         self.propose(kind, message.SerializeToString(), done or _ignore, self.state.auth.root)
 
     def propose_as_leader(self, kind: str, message: Message, done: Done | None = None) -> None:
-        """Propose a request that only the leader may decide on, such as the revocation of an expired lease.
+        """Propose a request that only the leader may make, such as revoking an expired lease.
 
-        The proposal belongs to the term in which it is made. If this member is not the leader of that term
-        when raft could take the proposal, it fails with `LeaderChanged`. It is never forwarded to another
-        leader.
+        The proposal is tied to the current term. If this member is not the leader of that term when the
+        proposal reaches Raft, it fails with `LeaderChanged`. It is never forwarded to another leader.
         """
         data = message.SerializeToString()
         self.propose(kind, data, done or _ignore, self.state.auth.root, as_leader=True)
 
     def propose_empty(self) -> None:
-        """Append an entry without effect to the log. Does nothing if this member is not the leader."""
+        """Append a no-op entry to the log. Does nothing if this member is not the leader."""
         self._inbox.decisions.append((self._led_term, b""))
         self.on_work()
 
     def propose_conf_change(self, change: ConfChange, done: Done) -> None:
-        """Propose a configuration change. `done` is called when it is applied or refused, or has timed out.
+        """Propose a configuration change. `done` is called when it is applied, rejected or timed out.
 
-        A leader silently drops a change while an earlier one is not applied. The later one then times out.
+        The leader silently drops a change while an earlier change is unapplied. The dropped change times out.
         """
         if self.is_stopped:
             done(Result(error=Stopped()))
@@ -324,7 +325,7 @@ class Member:
     # Reads.
 
     def confirm_read(self, done: ReadDone) -> None:
-        """Call `done(None)` when the local state may serve a linearizable read, else `done(error)`."""
+        """Call `done(None)` once the local state can serve a linearizable read, or `done(error)`."""
         if self.is_stopped:
             done(Stopped())
             return
@@ -335,7 +336,7 @@ class Member:
         self.on_work()
 
     def confirm_leader(self, done: ReadDone) -> None:
-        """Like `confirm_read`, but without waiting for entries to be applied, which may take seconds."""
+        """Like `confirm_read`, but do not wait for entries to be applied, which can take seconds."""
         if self.is_stopped:
             done(Stopped())
             return
@@ -343,7 +344,7 @@ class Member:
         self.on_work()
 
     def when_caught_up(self, done: ReadDone) -> None:
-        """Call `done(None)` when everything that is committed now has been applied, else `done(error)`."""
+        """Call `done(None)` once all currently committed entries are applied, or `done(error)`."""
         if self.is_stopped:
             done(Stopped())
         elif self.applied_index >= self.node.commit:
@@ -354,7 +355,7 @@ class Member:
     # Messages, time and leadership.
 
     def step(self, message: RaftMessage) -> None:
-        """Process a raft message of another member."""
+        """Process a Raft message from a peer."""
         if self.is_stopped:
             return
         self._leader_monitor.received(message)
@@ -367,13 +368,13 @@ class Member:
             message.type is MessageType.APP
             and len(self.committed.waiting) > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX
         ):
-            return  # the leader sends the entries again
+            return  # drop it; the leader will resend the entries
         else:
             self.node.step(message)
         self.on_work()
 
     def tick(self) -> None:
-        """Process timeouts. Called once in a heartbeat interval."""
+        """Advance Raft's clock and process timeouts. Called once per heartbeat interval."""
         self._leader_monitor.report()
         self.quorum_contact.mark()
         self.node.tick()
@@ -397,7 +398,7 @@ class Member:
             self.metrics.late_heartbeats += len(self.state.membership.members) - 1
 
     def transfer_leadership(self, target_id: int, done: Callable[[Exception | None], None]) -> None:
-        """Transfer leadership to another voter. Call `done` when it is the leader, or after a timeout."""
+        """Transfer leadership to another voter. Call `done` when the transfer completes or times out."""
         if self.is_stopped:
             done(Stopped())
             return
@@ -423,7 +424,7 @@ class Member:
         is_proposed = not self._inbox.withdraw(proposal.data)
         kind = kind_of(proposal.data)
         if kind:
-            # In etcd, only a request that raft has not taken counts as failed here.
+            # etcd counts a request as failed here only if Raft never accepted it.
             self.metrics.requests.observe(kind, self.clock() - started_at, success=is_proposed)
         if not is_proposed:
             return CallerDeadline()
@@ -434,9 +435,9 @@ class Member:
         return TimeoutDueToConnectionLost() if self._was_disconnected(started_at) else Timeout()
 
     def _was_disconnected(self, since: float) -> bool:
-        """Return whether a connection that a proposal needs has been down at some time since then.
+        """Return whether a connection that proposals depend on has been down at any time after `since`.
 
-        A follower needs the connection to the leader, the leader those to a quorum.
+        A follower needs its connection to the leader. The leader needs connections to a quorum.
         """
         leader = self.node.leader
         if not leader:
@@ -455,7 +456,7 @@ class Member:
     # Called by the raft loop.
 
     def next_ready(self) -> Ready | None:
-        """Pass the requests that have arrived to raft, and return raft's next output, if there is any."""
+        """Pass the queued requests to Raft, and return Raft's next output, if any."""
         node, inbox = self.node, self._inbox
         if self._forwarded.held:
             self._forwarded.release()
@@ -464,7 +465,7 @@ class Member:
                 if (proposal := self._pending.take(data)) is not None:
                     proposal.done(Result(error=LeaderChanged()))
         if inbox.requests and (node.leader == self.member_id or self._can_forward()):
-            # New writes wait while many earlier ones have not been applied or flushed.
+            # Backpressure: hold new writes while many earlier ones are unapplied or unflushed.
             is_behind = self.is_overloaded or len(self.committed.waiting) > UNAPPLIED_ENTRIES_MAX
             if not is_behind:
                 inbox.propose_requests(node)
@@ -479,15 +480,16 @@ class Member:
         return node.ready() if node.has_ready() else None
 
     def _can_forward(self) -> bool:
-        """Return whether a proposal would reach another member that leads.
+        """Return whether a proposal can be forwarded to a reachable leader.
 
-        Messages to a leader that has just died are lost. Proposals that stay in the inbox go to the next one.
+        Messages to a leader that has just died would be lost. Proposals kept in the inbox go to the next
+        leader instead.
         """
         leader = self.node.leader
         return leader != 0 and not self.connections.is_lost(leader)
 
     def apply(self, ready: Ready) -> None:
-        """Apply what a `Ready` contains: new leader, received snapshot, read indexes, committed entries."""
+        """Process a `Ready`: leader change, received snapshot, read indexes and committed entries."""
         if ready.soft_state is not None:
             self._leadership_changed(ready.soft_state)
         if ready.snapshot is not None:
@@ -504,18 +506,18 @@ class Member:
     # Called while entries are applied.
 
     def report_applied(self) -> None:
-        """Continue what waits for entries that were applied outside of a turn of the raft loop."""
+        """Wake the waiters for entries that were applied outside a Raft loop turn."""
         self._reads.release(self.applied_index)
         self._lost.check()
         self.on_applied()
 
     def refresh_configuration(self) -> None:
-        """Look up the place of this member in raft's configuration, after that has changed."""
+        """Update this member's cached voter and learner status after Raft's configuration has changed."""
         self._is_alone = self.node.is_alone
         self.is_learner = self.member_id in self.node.conf_state.learners
 
     def _replace_state(self, snapshot: Snapshot) -> None:
-        """Replace the state with that of a snapshot, which is on disk and named in the log."""
+        """Replace the state with a received snapshot, which is already on disk and recorded in the WAL."""
         assert snapshot.index > self.applied_index, (
             f"snapshot at {snapshot.index}, {self.applied_index} applied"
         )
@@ -546,20 +548,21 @@ class Member:
             self.background.leader_found()
         self.on_leader_change(soft_state.leader)
 
-    # Failures and the end.
+    # Failures and shutdown.
 
     def run(self, callback: Callable[[], None]) -> None:
-        """Run a callback of this member. An exception ends the member.
+        """Run a callback, and stop the member if it raises an exception.
 
-        After an exception in the middle of a change the state can no longer be trusted, and a timer that is
-        not set again would silently stop a part of the member.
+        After an exception in the middle of a change, the state can no longer be trusted. Also, a timer that
+        is not rescheduled would silently disable part of the member.
         """
         try:
             callback()
         except UnreadableEntry as error:
             self.fail("failed to apply a committed entry", error)
         except Exception as error:
-            # Half of the changes of an entry may be in the open batch. The log contains the whole entry.
+            # The unflushed batch may hold a partly applied entry, so it must not be written. The WAL has the
+            # entry.
             self.state.backend.stop_writing()
             if self.fail_if_damaged(error):
                 return
@@ -568,8 +571,9 @@ class Member:
             raise
 
     def fail_if_damaged(self, error: Exception) -> bool:
-        """End the member if an error, also one of a client's call, shows that the database cannot be read.
-        Return whether it does.
+        """Stop the member if an error shows that the database is unreadable, and return whether it does.
+
+        The error may also come from a client RPC.
         """
         damage = self.state.backend.explain(error)
         if damage is not None and not self.is_stopped:
@@ -577,16 +581,16 @@ class Member:
         return damage is not None
 
     def fail(self, message: str, error: Exception) -> None:
-        """End this member because of an error. Later errors are consequences of the first and are ignored."""
+        """Stop this member after a fatal error. Later errors are ignored as consequences of the first."""
         if self._has_failed:
             return
         self._has_failed = True
-        self.on_failure(error)  # first, because the rest may fail too if there is no memory
+        self.on_failure(error)  # call this first: the rest may fail if memory is exhausted
         member_log.failed(self.log, message, error)
         self.stop()
 
     def stop(self) -> None:
-        """Fail all pending requests and refuse new ones."""
+        """Fail all pending requests and reject new ones."""
         self.is_stopped = True
         self._inbox.clear()
         self._pending.fail_all(Stopped())

@@ -1,8 +1,7 @@
-"""Implements `rpc.grpc.member_view`, the interface of a member for its client services.
+"""Implements `rpc.grpc.member_view`, the interface through which client services use a member.
 
-`confirm_read` is a method of `Member`, used directly because every linearizable read calls it.
-Everything that is not about proposing and applying is implemented here or in the classes that are combined
-here.
+`Member` handles proposing and applying. Everything else is implemented here or delegated to helper classes.
+`confirm_read` is bound directly to the `Member` method, because every linearizable read calls it.
 """
 
 from __future__ import annotations
@@ -54,20 +53,20 @@ class Forwarding(Protocol):
     """Forwards requests to the leader."""
 
     def renew_lease(self, lease_id: int, done: Done) -> None:
-        """Renew a lease at the leader."""
+        """Renew a lease on the leader."""
 
     def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
-        """Look up a lease at the leader."""
+        """Look up a lease on the leader."""
 
     def promote(self, member_id: int, token: str, done: Done) -> None:
-        """Promote a learner at the leader, with the auth token of the caller."""
+        """Promote a learner on the leader, using the caller's auth token."""
 
 
 class MemberApi:
     """Implements `MemberView`: proposals, reads, leases, cluster and maintenance.
 
     Attributes:
-        state: the replicated state. It is replaced when a snapshot is installed, so callers do not keep it.
+        state: the replicated state. Installing a snapshot replaces it, so callers must not keep a reference.
     """
 
     def __init__(
@@ -127,7 +126,7 @@ class MemberApi:
 
     @property
     def refusal(self) -> str:
-        """Why the other members refuse this one; empty if they do not."""
+        """The reason why the other members reject this one, or "" if they do not."""
         history = self._member.history
         return REFUSED if history.foreign and history.is_refused(self._member.node.conf_state.voters) else ""
 
@@ -141,7 +140,7 @@ class MemberApi:
         return self._is_capable
 
     def _propose(self, kind: str, data: bytes, done: Done, info: AuthInfo = NO_USER) -> None:
-        """Propose the request of a client, unless the volumes are too full for it."""
+        """Propose a client's request, unless there is not enough disk space for it."""
         member = self._member
         if member.is_short_of_disk:
             try:
@@ -154,8 +153,8 @@ class MemberApi:
     def _check_volumes(self, kind: str, data: bytes, info: AuthInfo) -> None:
         """Raise NoSpace if a request does not fit on the volumes. This may propose the NOSPACE alarm.
 
-        A request without permission fails first, with the error that applying it would give. Its caller must
-        not be able to raise the alarm, or to fill the log with entries that are refused.
+        Permissions are checked first, and fail with the same error as at apply time. An unauthorized caller
+        must not be able to raise the alarm or to fill the WAL with rejected entries.
         """
         state = self.state
         request_kind, request = state.applier.kinds[kind], decode_body(kind, data)
@@ -166,7 +165,7 @@ class MemberApi:
             raise NoSpace
 
     def has_space(self, request: SizedRequest) -> bool:
-        """Return whether the request fits into the quota. If not, propose the NOSPACE alarm."""
+        """Return whether the request fits within the quota. If not, propose the NOSPACE alarm."""
         member, state = self._member, self.state
         if state.quota.fits_any_request or state.quota.fits(request):
             return True
@@ -175,7 +174,7 @@ class MemberApi:
         return False
 
     def check_room_to_delete(self, request: DeletingRequest) -> None:
-        """Raise NoRoomToDelete if the request deletes more keys than the volumes have room for."""
+        """Raise NoRoomToDelete if there is not enough disk space for the request's tombstones."""
         self._member.background.space.volumes.check_delete(request)
 
     # Cluster.
@@ -214,9 +213,10 @@ class MemberApi:
     # Leases.
 
     def maybe_renew_lease(self, lease_id: int) -> int | None:
-        """Renew a lease and return its TTL, or return None if this member cannot do it at once.
+        """Renew a lease and return its TTL, or return None if that cannot be done synchronously.
 
-        That requires a confirmed leader, a lease that has not expired, and no log entry for the renewal.
+        This member must be the confirmed leader, the lease must not have expired, and the renewal must not
+        need a log entry.
         """
         member = self._member
         if not member.is_confirmed_leader:
@@ -231,7 +231,7 @@ class MemberApi:
             return None
 
     def renew_lease(self, lease_id: int, done: Done) -> None:
-        """Renew a lease at the leader, which decides when leases expire."""
+        """Renew a lease on the leader, which manages lease expiry."""
         if self._member.is_leader:
             self.renew_lease_here(lease_id, done, lambda: self._forwarding.renew_lease(lease_id, done))
         else:
@@ -242,7 +242,7 @@ class MemberApi:
         self.at_leader(lambda: self._renew_lease(lease_id, done, otherwise), otherwise, done)
 
     def renew_lease_now(self, lease_id: int) -> int:
-        """Renew a lease within `at_leader`. Return its TTL, or `MUST_WAIT`."""
+        """Renew a lease and return its TTL, or `MUST_WAIT`. Call this only from an `at_leader` callback."""
         member = self._member
         lessor = member.state.lessor
         lease = lessor.lookup(lease_id)
@@ -251,11 +251,12 @@ class MemberApi:
         return lessor.renew(lease_id, member.clock())
 
     def at_leader(self, here: Callable[[], None], otherwise: Callable[[], None], done: Done) -> None:
-        """Call `here` if this member is the leader, else `otherwise`. `done` receives an error instead.
+        """Call `here` if this member is the leader, else `otherwise`. On error, call `done` instead.
 
-        A leader that was just elected waits until it has applied its first entry, which gives it the
-        deadlines of the leases. A leader without recent contact to a quorum asks one first, because it may
-        have a successor. However long that takes, any successor is elected after the request was sent.
+        A newly elected leader first waits until it has applied its first entry, which sets the lease
+        deadlines. A leader without recent quorum contact first confirms its leadership, because it may have
+        been replaced. However long the confirmation takes, it proves that any successor is elected after the
+        request was sent.
         """
         member = self._member
 
@@ -285,7 +286,8 @@ class MemberApi:
         elif lease is not None and not lease.has_expired:
             self._renew_checkpointed(lease_id, done, otherwise)
         elif lease is not None:
-            # If another member is elected before the revocation, it fails and the lease continues there.
+            # Wait for the revocation. If the leader changes first, the revocation fails and the lease lives
+            # on.
             lessor.when_revoked(lease_id, lambda: self.renew_lease_here(lease_id, done, otherwise))
         elif is_caught_up:
             done(Result(error=LeaseNotFound(f"lease {lease_id:x} not found")))
@@ -299,11 +301,12 @@ class MemberApi:
                 else:
                     done(Result(error=error))
 
-            # Clients give up a lease that is not found, and a successor may have granted it already.
+            # Confirm before reporting "not found": clients abandon such a lease, and a newer leader may have
+            # granted it.
             member.confirm_read(caught_up)
 
     def _renew_checkpointed(self, lease_id: int, done: Done, otherwise: Callable[[], None]) -> None:
-        """Renew a lease, and confirm that when its checkpoint is cleared, which a new leader would use."""
+        """Renew a lease, but respond only once its checkpoint is cleared, as a new leader would use it."""
         member = self._member
         ttl = member.state.lessor.renew(lease_id, member.clock())
 
@@ -319,9 +322,9 @@ class MemberApi:
         member.propose_as_leader("lease_checkpoint", reset, cleared)
 
     def lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
-        """Look up the remaining time of a lease at the leader."""
+        """Look up the remaining TTL of a lease on the leader."""
         if self._member.is_leader:
-            # A successor may have granted or revoked the lease.
+            # Confirm first, because a newer leader may have granted or revoked the lease.
             self._member.confirm_read(partial(self._look_up_lease, request, done))
         else:
             self._forwarding.lease_time_to_live(request, done)
@@ -336,7 +339,7 @@ class MemberApi:
     def _lease_time_to_live(self, request: pb.LeaseTimeToLiveRequest, done: Done) -> None:
         member = self._member
         if request.keys and member.state.applier.is_busy:
-            # An unfinished entry may have detached some of the keys.
+            # A partly applied entry may have detached some of the keys.
             member.when_caught_up(partial(self._look_up_lease, request, done))
             return
         lessor = member.state.lessor
@@ -372,7 +375,7 @@ class MemberApi:
         defragment(member.state.backend, member.log, member.clock, ended)
 
     def scan_usage(self, request: UsageRequest, caller: UsageCaller) -> None:
-        """Measure what fills the database, in short steps."""
+        """Measure the database's space usage, in short steps."""
         self._usage_scans.add(request, caller)
 
     def hash(self, done: Callable[[int | None, Exception | None], None]) -> None:

@@ -1,8 +1,8 @@
-"""Adding, removing, updating and promoting members: etcd's checks, then the proposal of the change.
+"""Adds, removes, updates and promotes members: runs etcd's checks, then proposes the change.
 
-The checks protect the quorum. They use this member's knowledge of which members have started and are
-connected, so they only run here. Checks of the membership itself are repeated on every member when the entry
-is applied.
+The checks protect the quorum. They depend on this member's view of which members have started and are
+connected, so they only run locally. Checks of the membership itself are repeated on every member when the
+entry is applied.
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ if TYPE_CHECKING:
 
 # A member counts as connected after its connection has lasted this long.
 CONNECTED_S = 5.0
-# A learner may be promoted when it has this share of the leader's log.
+# A learner may be promoted once it has replicated this fraction of the leader's log.
 READY_SHARE = 0.9
 
 NOT_READY = "etcdserver: can only promote a learner member which is in sync with leader"
-# Reasons in the metric of failed promotions: the texts of etcd's internal errors.
+# Reason labels for the failed promotions metric. They match etcd's internal error messages.
 _REASONS: dict[type[Exception], str] = {
     LearnerNotReady: NOT_READY,
     MemberNotEnoughStarted: "etcdserver: re-configuration failed due to not enough started members",
@@ -58,17 +58,17 @@ class Connections(Protocol):
     """State of the connections to the other members."""
 
     def active_since(self, member_id: int) -> float | None:
-        """Return since when a member is connected, on this member's clock, or None."""
+        """Return when the connection to a member was established (local clock), or None if it is down."""
 
     def is_lost(self, member_id: int) -> bool:
-        """Return whether a member was connected before and no message can be sent to it now."""
+        """Return whether a previously connected member is now unreachable."""
 
     def is_gone(self, member_id: int) -> bool:
-        """Return whether a member's port refuses connections, and no connection with it is open."""
+        """Return whether a member's port refuses connections and no connection to it is open."""
 
 
 class Reconfiguration:
-    """Changes of the cluster's membership that clients request from one member."""
+    """Handles the membership changes that clients request from this member."""
 
     def __init__(self, member: Member, connections: Connections, unix_s: Callable[[], int]) -> None:
         self._member = member
@@ -130,7 +130,7 @@ class Reconfiguration:
         )
 
     def promote(self, member_id: int, done: Done) -> None:
-        """Make a learner a voter. Called on the leader, because only the leader knows its progress."""
+        """Promote a learner to voter. Must run on the leader, which alone tracks the learner's progress."""
         done = self._count_promotion(done)
         refusal = self._check_promote(member_id)
         if refusal is not None:
@@ -175,7 +175,7 @@ class Reconfiguration:
 
         self._member.propose_conf_change(change, applied)
 
-    # Checks, most of them only with --strict-reconfig-check. They return the error for the client.
+    # Precondition checks, which return the error for the client. Most need --strict-reconfig-check.
 
     def _check_add(self, *, is_learner: bool) -> Exception | None:
         membership = self._member.state.membership
@@ -214,7 +214,7 @@ class Reconfiguration:
             return MemberNotLearner()
         progress = self._member.node.status().progress_by_id
         leader = progress.get(self._member.member_id)
-        # A leader that has been removed keeps running for a moment and has no progress of its own.
+        # A removed leader keeps running briefly, but is no longer in the progress map.
         leader_match = self._member.node.last_index if leader is None else leader.match
         if member_id not in progress or progress[member_id].match < leader_match * READY_SHARE:
             return LearnerNotReady()

@@ -1,7 +1,7 @@
-"""Passes raft messages of other members to raft and answers their requests, which `peer.listener` receives.
+"""Handles the Raft messages and peer requests that `peer.listener` receives.
 
-Status codes and texts are those of etcd's handlers, because members of etcd compare them. Sockets and
-snapshot files belong to the package `peer`.
+Status codes and messages match etcd's handlers, because Go members compare them. Sockets and snapshot files
+are handled by the `peer` package.
 """
 
 from __future__ import annotations
@@ -43,13 +43,13 @@ UNKNOWN_ERROR = b'{"message":"Internal Server Error"}'
 
 
 class MessageObserver(Protocol):
-    """Receives the raft messages of other members, and the ids of members that could not be reached."""
+    """Observes incoming Raft messages and failed sends."""
 
     def received(self, message: RaftMessage) -> None:
-        """A message has arrived."""
+        """Called when a Raft message arrives."""
 
     def unreachable(self, member_id: int) -> None:
-        """A message to a member could not be sent."""
+        """Called when a message to a member could not be sent."""
 
 
 class PeerApi:
@@ -73,7 +73,7 @@ class PeerApi:
     # Raft.
 
     def step(self, message: RaftMessage) -> None:
-        """Process a raft message of another member."""
+        """Process a Raft message from a peer."""
         if self.observer is not None:
             self.observer.received(message)
         self.member.run(partial(self._step, message))
@@ -97,8 +97,9 @@ class PeerApi:
         member.outgoing_snapshots -= 1
         if ok:
             member.snapshot_sent_at = member.clock()
-            # After a snapshot of more than 5000 entries, etcd refuses all proposals until it has applied an
-            # entry, because its applied index does not include the snapshot.
+            # After installing a snapshot of more than 5000 entries, etcd rejects all proposals until it
+            # applies an entry, because its applied index does not include the snapshot. Send it a no-op
+            # entry.
             member.propose_empty()
         member.run(lambda: member.node.report_snapshot(member_id, ok))
         member.on_work()
@@ -108,14 +109,14 @@ class PeerApi:
         return self.member.state.membership.is_removed(member_id)
 
     def permanently_removed(self) -> None:
-        """End this member because a peer reports that it has been removed from the cluster.
+        """Stop this member because a peer reports that it has been removed from the cluster.
 
-        A member that has applied its own removal already ends by itself.
+        A member that has already applied its own removal stops by itself.
         """
         if not self.is_removed(self.member_id):
             self.member.on_failure(PermanentlyRemoved())
 
-    # Requests that every member answers.
+    # Requests that any member handles.
 
     def members_json(self) -> bytes:
         """Return the body of GET /members."""
@@ -128,7 +129,8 @@ class PeerApi:
     def founding_json(self) -> bytes:
         """Return the body of GET /etcdpy/founding."""
         member, node = self.member, self.member.node
-        # A member that was restored from a backup has the term and the index of a founder, but a snapshot.
+        # A member restored from a backup has the same term and index as a founding member, but it has a
+        # snapshot.
         is_unused = (
             node.term == BOOTSTRAP_TERM
             and node.first_index == 1
@@ -172,13 +174,13 @@ class PeerApi:
 
         self.member.confirm_read(confirmed)
 
-    # Requests that only the leader answers.
+    # Requests that only the leader handles.
 
     def renew_lease(self, data: bytes, done: Respond) -> None:
         """Handle POST /leases. Call `done(status, body)`.
 
-        The renewal is never forwarded again, because its sender repeats it. A leader that was just elected
-        would forward it to itself without end.
+        The renewal is never forwarded a second time; the sender retries it instead. Otherwise a newly elected
+        leader would forward it to itself in a loop.
         """
         try:
             request = pb.LeaseKeepAliveRequest.FromString(data)
@@ -197,7 +199,7 @@ class PeerApi:
     def renew_leases(self, data: bytes, done: Respond) -> None:
         """Handle a batch of renewals. Call `done(status, body)`.
 
-        The batch waits only for what all renewals need, never for one of its leases.
+        The batch only waits for conditions shared by all renewals, never for an individual lease.
         """
         lease_ids = renewal_batches.decode(data)
         if lease_ids is None:
@@ -246,9 +248,9 @@ class PeerApi:
         self._call_as_leader(lambda: self.api.lease_time_to_live(request, answered), done)
 
     def _call_as_leader(self, action: Callable[[], None], done: Respond, *, at_once: bool = False) -> None:
-        """Call `action` if this member is the leader and has the deadlines of the leases.
+        """Call `action` if this member is the leader and its lessor is the primary.
 
-        Unless `at_once`, this is checked after it has applied everything that is committed now.
+        Unless `at_once` is set, first wait until all currently committed entries are applied.
         """
 
         def caught_up(error: Exception | None) -> None:
@@ -267,8 +269,8 @@ class PeerApi:
     def promote(self, member_id: int, token: str, done: Respond) -> None:
         """Handle POST /members/promote/<id>. Call `done(status, body)`.
 
-        While auth is enabled, the forwarding member sends the token of its client, who must be an
-        administrator. etcd before 3.7 sends no token, so its requests are refused.
+        If auth is enabled, the forwarding member sends its client's token, which must belong to an
+        administrator. etcd before 3.7 sends no token, so its requests are rejected.
         """
 
         def promoted(result: Result) -> None:

@@ -1,6 +1,7 @@
-"""What a member needs from the machine it runs on: clock, event loop, threads, disk, random numbers.
+"""A member's system dependencies: clock, event loop, threads, disk and random numbers.
 
-`embed` passes the real ones, the simulator its own (`etcdpy.testing.simulation.machine`).
+`embed` supplies the real implementations, and the simulator supplies simulated ones
+(`etcdpy.testing.simulation.machine`).
 """
 
 from __future__ import annotations
@@ -33,20 +34,21 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Sizes that no flag changes. The simulator makes them small, so that a short run reaches them."""
+    """Limits that no flag controls. The simulator lowers them, so that a short run reaches them."""
 
     segment_bytes: int = wal.SEGMENT_BYTES
     message_bytes_max: int = MIB
     inflight_messages_max: int = 512
     checkpoint_interval_s: int = CHECKPOINT_INTERVAL_S
-    # A lower --snapshot-count or --snapshot-catchup-entries asks for early snapshots: followers
-    # are then not served from the write-ahead log.
+    # A --snapshot-count or --snapshot-catchup-entries below these values means that the user wants early
+    # snapshots, so followers are then not caught up from the WAL.
     catch_up_snapshot_count_min: int = 10_000
     catch_up_entries_min: int = 5_000
-    # Applied entries leave the log in memory after one to two such periods, unless that log is small.
+    # Applied entries are evicted from the in-memory log after one to two times this age, unless the log is
+    # small.
     log_age_s: float = 60.0
     aging_log_bytes_min: int = MIB // 4
-    # The waiting times of self-maintenance are multiplied by this.
+    # Multiplier for the wait times of automatic maintenance.
     maintenance_time_scale: float = 1.0
 
 
@@ -59,16 +61,15 @@ class Platform:
     """Clock, event loop, disk, threads and random numbers of one member.
 
     Attributes:
-        clock: monotonic time in seconds. `boot_clock` also counts while the machine is suspended.
-        unix_ns: time of day.
+        clock: monotonic time in seconds. `boot_clock` also advances while the machine is suspended.
+        unix_ns: wall-clock time in nanoseconds.
         randrange: returns a random number from 0 up to, but not including, its argument.
-        files: the file system of the write-ahead log and of raft snapshots.
+        files: the file system for the WAL and Raft snapshots.
         tokens: the implementation that `--auth-token` selects.
-        worker: runs long jobs in threads. `login_worker` runs those that hash passwords, in
-            `login_threads` threads.
+        worker: runs long jobs in threads. `login_worker` hashes passwords in `login_threads` threads.
         scheduler: runs long work in short steps on the event loop.
-        extension: class of the replicated data that another package adds.
-        volume_of: returns size and free space of the file system that has a directory.
+        extension: the class for additional replicated data (see `server.extension`).
+        volume_of: returns the size and free space of the file system that contains a directory.
     """
 
     loop: MemberLoop
@@ -89,7 +90,7 @@ class Platform:
 
 
 class StatePlatform(Protocol):
-    """The part of a `Platform` that the replicated state needs. The replay of a backup has no more."""
+    """The subset of `Platform` that the replicated state needs. Backup replay provides only this."""
 
     tokens: Tokens
     scheduler: Scheduler
@@ -113,7 +114,7 @@ class Worker(Protocol):
 class MemberLoop:
     """Schedules the callbacks of one member on the event loop.
 
-    Every callback runs inside `Member.run`, so an exception in a callback ends the member instead of only
+    Every callback runs inside `Member.run`, so an exception in a callback stops the member instead of only
     being logged by the event loop.
     """
 
@@ -125,14 +126,14 @@ class MemberLoop:
         self._loop = loop
 
     def attach(self, run: Callable[[Callable[[], None]], None]) -> None:
-        """Set `Member.run`. `server.runtime` does this before the event loop can call back."""
+        """Set `run` to `Member.run`. `server.runtime` does this before any callback can fire."""
         self.run = run
         self.call_soon = partial(self._loop.call_soon, run)  # type: ignore[arg-type]  # the callback follows
 
     def call_from_thread(self, callback: Callable[[], None]) -> None:
         """Run `callback` on the event loop, from any thread. Does nothing after the loop is closed."""
         try:
-            # `self.run` is looked up later, because a thread may call before it has been set.
+            # Look up `self.run` later, because a thread may get here before `attach` has set it.
             self._loop.call_soon_threadsafe(self._run_later, callback)
         except RuntimeError:
             pass
@@ -156,7 +157,7 @@ class MemberLoop:
 
 
 class ThreadWorker:
-    """`Worker` with the threads of `pool`, or of the event loop's default executor."""
+    """A `Worker` that uses `pool`, or the event loop's default executor."""
 
     def __init__(self, loop: MemberLoop, pool: Executor | None = None) -> None:
         self._loop = loop

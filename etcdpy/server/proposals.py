@@ -1,6 +1,6 @@
-"""Proposals of this member: their request ids, their results, and the callbacks that wait for them.
+"""This member's proposals: their request IDs, their results, and the callbacks that wait for them.
 
-The constructors are written out because mypyc compiles them, but not those that `dataclass` generates.
+The constructors are explicit because mypyc does not compile the ones that `dataclass` generates.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class Response(Protocol):
 class Result:
     """A response or an error, and the store's revision after the request was applied.
 
-    The header of the response is unset: the member that answers the client fills it in.
+    The response header is unset; the member that responds to the client fills it in.
     """
 
     response: Response | None
@@ -43,7 +43,8 @@ class Result:
         self.error = error
         self.revision = revision
         if error is not None:
-            # Tracebacks refer to the frames that hold this result. That cycle would keep the whole request.
+            # Break a reference cycle that would keep the whole request alive: tracebacks refer to the frames
+            # that hold this result.
             error.__traceback__ = error.__context__ = error.__cause__ = None
 
 
@@ -51,17 +52,18 @@ Done = Callable[[Result], None]
 
 
 class RequestIds:
-    """Generates request ids (uint64) and lease ids (positive int64) that are unique in the cluster.
+    """Generates request IDs (uint64) and lease IDs (positive int64) that are unique in the cluster.
 
-    They are also unique after a restart. The layout is etcd's: the low 16 bits of the member id, 40 bits of
-    unix milliseconds and an 8-bit counter. Each id is the previous one plus one, so a burst of more than 256
-    requests in a millisecond uses numbers of later milliseconds instead of repeating.
+    They stay unique across restarts. The layout is the same as in etcd: the low 16 bits of the member ID, 40
+    bits of Unix milliseconds and an 8-bit counter. Each ID is the previous one plus one, so a burst of more
+    than 256 requests in a millisecond borrows from later milliseconds instead of repeating an ID.
     """
 
     def __init__(self, member_id: int, unix_ms: int) -> None:
         self._prefix = (member_id & 0xFFFF) << 48
         self._suffix = (unix_ms & 0xFF_FFFF_FFFF) << 8
-        # The suffix without its lowest 14 bits, and the end of the varint of all ids that have it.
+        # Cache for `next_encoded`: the suffix without its low 14 bits, and the varint bytes that encode the
+        # ID's high bits.
         self._high_bits = -1
         self._encoded_high_bits = b""
 
@@ -70,7 +72,7 @@ class RequestIds:
         return self._prefix | self._suffix
 
     def next_encoded(self) -> bytes:
-        """Return `encode_varint(self.next())`, mostly without arithmetic on 64 bits, which is slow."""
+        """Return `encode_varint(self.next())`, avoiding slow 64-bit arithmetic in most calls."""
         suffix = self._suffix = (self._suffix + 1) & 0xFFFF_FFFF_FFFF
         if suffix >> 14 != self._high_bits:
             if not (self._prefix | suffix) >> 14:
@@ -86,7 +88,7 @@ class RequestIds:
 
 @dataclass(slots=True, eq=False, init=False)
 class PendingProposal:
-    """A proposal that has not been applied yet. `term` is the term in which raft took it, 0 before that."""
+    """A proposal that is not applied yet. `term` is the term in which Raft accepted it, or 0."""
 
     data: bytes
     done: Done
@@ -101,11 +103,11 @@ class PendingProposal:
 
 
 class PendingProposals:
-    """Pending proposals by the data of their log entry.
+    """Pending proposals, keyed by their entry data.
 
-    The data contains the request id, so it is unique. Raft returns the same bytes object that was proposed,
-    so the lookup compares no bytes. All proposals have the same timeout, so the insertion order of the dict
-    is the order in which they expire.
+    The data contains the request ID, so it is unique. Raft returns the same bytes object that was proposed,
+    so a lookup matches by identity without comparing bytes. All proposals have the same timeout, so they
+    expire in the dict's insertion order.
     """
 
     def __init__(self, timeout_s: float) -> None:
@@ -116,32 +118,32 @@ class PendingProposals:
         return len(self._by_data)
 
     def __contains__(self, data: bytes) -> bool:
-        return len(self._by_data) > 0 and data in self._by_data  # a follower often has none: no hash
+        return len(self._by_data) > 0 and data in self._by_data  # skip hashing if empty, as on followers
 
     @property
     def size_bytes(self) -> int:
-        """Size of all entries."""
+        """Total size in bytes of the pending entries."""
         return sum(map(len, self._by_data))
 
     def add(self, proposal: PendingProposal) -> None:
         self._by_data[proposal.data] = proposal
 
     def take(self, data: bytes) -> PendingProposal | None:
-        """Remove and return the proposal of an entry, or return None.
+        """Remove and return the proposal for an entry's data.
 
-        None means that another member has proposed the entry or that the proposal has timed out.
+        Return None if another member proposed the entry or the proposal has timed out.
         """
         return self._by_data.pop(data, None)
 
     def set_term(self, datas: list[bytes], term: int) -> None:
-        """Record the term in which raft has taken these entries."""
+        """Record the term in which Raft accepted these entries."""
         for data in datas:
             proposal = self._by_data.get(data)
             if proposal is not None:
                 proposal.term = term
 
     def of_term(self, term: int) -> list[bytes]:
-        """Return the data of the proposals that raft has taken in this term."""
+        """Return the data of the proposals that Raft accepted in this term."""
         return [proposal.data for proposal in self._by_data.values() if proposal.term == term]
 
     def expire(self, now: float, make_error: Callable[[PendingProposal], Exception]) -> None:

@@ -1,9 +1,9 @@
-"""Decides by the clock whether a leader may confirm the renewal of a lease without asking a quorum first.
+"""Uses the clock to decide whether a leader may confirm a lease renewal without contacting a quorum.
 
-If a quorum has echoed a heartbeat that was sent at time T, every successor is elected after T. A successor,
-also one of etcd, gives each lease its TTL plus at least one election timeout. So it covers each renewal that
-this leader confirms before T plus one election timeout, if all members have the same one. Counting ticks
-would not do: a process that is short of CPU time has fewer of them.
+If a quorum has acknowledged a heartbeat sent at time T, any successor is elected after T. A successor,
+including a Go member, extends each lease by at least one election timeout beyond its TTL. That covers every
+renewal that this leader confirms before T plus one election timeout, provided that all members use the same
+timeout. Counting ticks would be unsafe, because a CPU-starved process misses ticks.
 """
 
 from __future__ import annotations
@@ -18,23 +18,27 @@ if TYPE_CHECKING:
 
 
 class QuorumContact:
-    """Tracks when this member sent the latest heartbeat that a quorum has echoed."""
+    """Tracks when this member sent the latest heartbeat that a quorum has acknowledged."""
 
     def __init__(self, node: RawNode, clock: Callable[[], float], election_ticks: int, tick_s: float) -> None:
         self._node = node
         self._clock = clock
-        self._timeout_s = election_ticks * tick_s  # etcd rounds its election timeout down to this
-        # Each mark is a round of heartbeats, and a time before which neither it nor a later one was sent.
-        # Ticks are at least half an interval apart, so the marks that drop out are too old to matter.
+        self._timeout_s = election_ticks * tick_s  # etcd rounds its election timeout down to whole ticks
+        # Each mark is (heartbeat round, time), where that round and all later ones were sent after that time.
+        # Ticks are at least half an interval apart, so the marks that overflow the deque have already
+        # expired.
         self._marks: deque[tuple[int, float]] = deque(maxlen=2 * election_ticks)
         self._recent_until = 0.0
 
     def mark(self) -> None:
-        """Record the time before raft sends further heartbeats. Called before each tick."""
+        """Record the current time for the next heartbeat round. Called before each tick."""
         self._marks.append((self._node.sent_round + 1, self._clock()))
 
     def is_recent(self) -> bool:
-        """Return whether a quorum has echoed a heartbeat of the last election timeout, or none is needed."""
+        """Return whether a quorum acknowledged a heartbeat sent within the last election timeout.
+
+        This is always true for the only voter of a cluster.
+        """
         now = self._clock()
         if now < self._recent_until or self._node.is_alone:
             return True

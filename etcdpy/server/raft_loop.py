@@ -1,9 +1,9 @@
-"""The loop that processes raft's output: save it, send its messages, apply what is committed.
+"""The loop that processes Raft's output: persist it, send its messages, apply the committed entries.
 
-Raft returns its output as one `Ready` at a time. While the entries of a `Ready` are being saved, its
-committed entries are applied, and new requests gather for the next one. A leader sends its messages before
-the save has ended (Raft thesis, section 10.2.1). A follower sends them after it, because they confirm what is
-on its disk.
+Raft returns its output as one `Ready` at a time. While the new entries of a `Ready` are being saved, its
+committed entries are applied, and new requests accumulate for the next `Ready`. A leader sends its messages
+before the save finishes (Raft thesis, section 10.2.1). A follower sends them afterwards, because they
+acknowledge that the entries are on its disk.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class RaftLoop:
         self._transport = transport
         self._call_soon = call_soon
         self._is_scheduled = False
-        self._reported_index = member.applied_index  # to raft and the background tasks
+        self._reported_index = member.applied_index  # last index reported to Raft and the background tasks
         self._saving: Ready | None = None
         self._held_messages: Sequence[Message] = ()
         self.on_turn_end: Callable[[], None] = _nothing
@@ -56,16 +56,16 @@ class RaftLoop:
         member.on_applied = self._applied
 
     def wake(self) -> None:
-        """Schedule a turn, unless one is scheduled or a save is in progress.
+        """Schedule a loop turn, unless one is already scheduled or a save is in progress.
 
-        It runs after the event loop has read all requests that have arrived, so they share one batch.
+        The turn runs after the event loop has read all available requests, so they share one batch.
         """
         if not self._is_scheduled and self._saving is None and not self._member.is_stopped:
             self._is_scheduled = True
             self._call_soon(self._run_turn)
 
     def tick(self) -> None:
-        """Pass on that one heartbeat interval has elapsed."""
+        """Tick the member. Called once per heartbeat interval."""
         if not self._member.is_stopped:
             self._member.tick()
             self.wake()
@@ -97,11 +97,11 @@ class RaftLoop:
         self.on_turn_end()
 
     def _saved(self, failure: Exception | None) -> None:
-        """Continue after a save that was in progress."""
+        """Continue after an asynchronous save has finished."""
         ready, self._saving = self._saving, None
         assert ready is not None, "no save was in progress"
         if failure is not None:
-            # Nothing that follows in the log may be acknowledged.
+            # No later entry may be acknowledged after a failed write.
             self._member.fail("failed to write the write-ahead log", failure)
             return
         if self._held_messages:
@@ -113,7 +113,7 @@ class RaftLoop:
         """Complete a `Ready` that has been saved."""
         member = self._member
         if ready.snapshot is not None:
-            # The state may only be replaced after the log names the snapshot.
+            # The state may only be replaced after the snapshot is recorded in the WAL.
             member.apply(ready)
         member.node.advance(ready, member.applied_index)
         if member.applied_index > self._reported_index:
@@ -121,7 +121,7 @@ class RaftLoop:
             member.background.entries_applied()
 
     def _applied(self) -> None:
-        """Continue after entries were applied outside of a turn. During a save, `_finish` does that."""
+        """Report entries that were applied outside a loop turn. During a save, `_finish` reports them."""
         member = self._member
         if self._saving is None and member.applied_index > self._reported_index and not member.is_stopped:
             self._reported_index = member.applied_index

@@ -1,7 +1,7 @@
-"""The format in which etcdpy members forward many lease renewals in one request. etcd answers it with 404.
+"""The wire format for forwarding a batch of lease renewals between etcdpy members. etcd responds with 404.
 
-The body of the request is a list of lease ids, that of the response has a number for each: the TTL,
-`NOT_FOUND` or `MUST_WAIT`. All numbers have eight bytes, signed and big-endian.
+The request body is a list of lease IDs. The response body has one number per lease: the TTL, `NOT_FOUND` or
+`MUST_WAIT`. All numbers are signed 64-bit big-endian integers.
 """
 
 from __future__ import annotations
@@ -13,20 +13,20 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 PATH: Final = "/etcdpy/leases"
-# The leader renews a batch in one step.
+# Maximum batch size. The leader renews a whole batch in one step.
 RENEWALS_MAX: Final = 1024
-# Only leaders of earlier releases send this. Now a quorum has to confirm that a lease does not exist.
+# Only leaders of earlier releases send this. Current leaders first confirm a missing lease with a quorum.
 NOT_FOUND: Final = 0
-# The answer has to wait for an entry or a quorum. The sender repeats this renewal in a request of its own.
+# The renewal has to wait for a log entry or a quorum. The sender retries it as a separate request.
 MUST_WAIT: Final = -1
 
 
 def encode(numbers: Sequence[int]) -> bytes:
-    """Return the body for lease ids or TTLs."""
+    """Encode lease IDs or TTLs as a request or response body."""
     return struct.pack(f">{len(numbers)}q", *numbers)
 
 
 def decode(body: bytes) -> tuple[int, ...] | None:
-    """Return the numbers of a body, None if it is malformed or has too many."""
+    """Decode a body into numbers. Return None if it is malformed or exceeds `RENEWALS_MAX`."""
     count, rest = divmod(len(body), 8)
     return None if rest or count > RENEWALS_MAX else struct.unpack(f">{count}q", body)

@@ -1,6 +1,6 @@
-"""Assembly of a running member: raft, state, log, raft loop, background tasks and the API for clients.
+"""Assembles a running member: Raft, state, WAL, Raft loop, background tasks and the client API.
 
-`embed` and the simulator use the same assembly. They differ in the `Platform` (clock, event loop, disk,
+`embed` and the simulator both use this module. They only differ in the `Platform` (clock, event loop, disk,
 random numbers), so the simulator tests the code that runs in production.
 """
 
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from etcdpy.server.state import State
 
 NS_PER_S = 1_000_000_000
-# Work that keeps the event loop busy for longer is logged.
+# Work that blocks the event loop for longer than this is logged.
 BLOCKED_S = 0.1
 
 
@@ -54,13 +54,13 @@ class PeerCalls(Forwarding, PeerVersions, PeerHashes, PeerSpace, Protocol):
 
 
 class Runtime:
-    """One member with everything that runs for it.
+    """A member together with the components that run it.
 
-    `connect` adds the parts that need the other members, `start` starts the clock.
+    `connect` adds the components that depend on peers, and `start` starts the ticks.
 
     Args:
-        cluster: the cluster that the member founds or joins; None for a member with data.
-        member_type: class of the member. The simulator's class reports its steps to the checkers.
+        cluster: the cluster that the member bootstraps or joins; None for a member with existing data.
+        member_type: the member's class. The simulator's subclass reports its steps to the checkers.
     """
 
     api: MemberApi
@@ -95,7 +95,7 @@ class Runtime:
         self.snapshots = SnapshotSender(self.member, platform.loop, platform.worker)
 
     def connect(self, disk: Disk, transport: Transport, connections: Connections, calls: PeerCalls) -> None:
-        """Create the parts that need the other members or the disk of the log."""
+        """Create the components that depend on the peer connections or the WAL writer."""
         member, platform = self.member, self._platform
         member.connections = connections
         self.raft_loop = RaftLoop(member, self.storage, disk, transport, platform.loop.call_soon)
@@ -114,7 +114,7 @@ class Runtime:
         )
 
     def start(self) -> None:
-        """Start the ticks. A member that was removed before its last end fails at once."""
+        """Start the ticks. A member that was removed before its last shutdown fails immediately."""
         if self.member.state.membership.is_removed(self.member.member_id):
             self.member.on_failure(PermanentlyRemoved())
         self._tick_at(self._platform.clock())
@@ -129,13 +129,13 @@ class Runtime:
         self._check_delay(clock() - when)
         self.raft_loop.tick()
         interval_s, now = member.config.heartbeat_interval_ms / 1000, clock()
-        # After a pause of the process, the missed ticks are not repeated, because they would depose a leader.
-        # The messages that arrived during the pause are read before the next tick, which may revoke leases.
+        # Missed ticks are not replayed after a process pause, because they would depose the leader. The delay
+        # lets messages that arrived during the pause be read before the next tick, which may revoke leases.
         next_at = max(when + interval_s, now + interval_s / 2)
         self._platform.loop.call_later(next_at - now, partial(self._tick_at, next_at))
 
     def _check_delay(self, delay_s: float) -> None:
-        """Record how late a tick is. If the event loop was blocked, log by which work."""
+        """Record how late a tick is. If the event loop was blocked, log which work blocked it."""
         member = self.member
         member.metrics.loop_delays_s.observe(max(delay_s, 0.0))
         work, took_s = member.scheduler.take_longest()
@@ -145,7 +145,7 @@ class Runtime:
             member.log.warn("event loop was blocked", work=work, took=duration_text(took_s))
 
     def _run_job(self, step: Callable[[], None]) -> None:
-        """Run the step of a job, unless the member has stopped: its backend may be closed."""
+        """Run one step of a job, unless the member has stopped and its backend may be closed."""
         if not self.member.is_stopped:
             self.member.run(step)
 
@@ -156,14 +156,14 @@ class Runtime:
             self.raft_loop.wake()
 
     def skip_ticks(self) -> None:
-        """Shorten the first election timeout, after a member has started and reached its peers."""
+        """Fast-forward the first election timeout once a starting member has reached its peers."""
         if not self.member.leader_id:
             for _ in range(self.member.config.election_ticks - 2):
                 self.member.node.tick()
             self.raft_loop.wake()
 
     def _install_snapshot(self, snapshot: Snapshot) -> State:
-        """Replace the backend with the received database, and return the state on top of it."""
+        """Replace the backend with the received database, and return the state built on it."""
         member, databases = self.member, self._platform.databases
         old = member.state
         self.snapshots.state_replaced()

@@ -1,14 +1,14 @@
-"""The scheduler of all long work of a member.
+"""The cooperative scheduler for a member's long-running work.
 
-A member has one event loop, so a long step would stop heartbeats, renewals and health checks. Work that grows
-with the data is therefore done in steps, each of which visits about `rows_max` rows. In one iteration of the
-event loop, the scheduler runs the steps of one kind of work for `SLICE_S`. The kinds take turns. Everything
-else, such as raft messages and renewals, runs in each iteration. Within a kind, users take turns, and so do
-the connections of each user: a flood delays mostly its sender.
+A member has one event loop, so a long step would stall heartbeats, renewals and health checks. Work that
+grows with the data is therefore split into steps of about `rows_max` rows. In one event loop iteration, the
+scheduler runs the steps of one kind of work for a time slice of `SLICE_S`. The kinds are served round-robin.
+Everything else, such as Raft messages and renewals, runs in every iteration. Within a kind, users are served
+round-robin, as are each user's connections, so a flood mostly delays its own sender.
 
-A request takes several iterations, for example to be read, forwarded and answered. So a full slice is
-followed by some *free iterations*, in which the scheduler runs no slice. The request then waits for one slice
-instead of one in each iteration. If nothing else is to be done, they take some microseconds.
+A request needs several iterations, for example to be read, forwarded and answered. A full slice is therefore
+followed by a few *free iterations* without a slice, so that the request waits for only one slice instead of
+one per iteration. On an otherwise idle loop, the free iterations take a few microseconds.
 """
 
 from __future__ import annotations
@@ -21,25 +21,25 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 SLICE_S: Final = 0.003
-# The free iterations end after this number, or after this share of a slice's time, so that many requests
-# cannot take the time of the long work.
+# The free iterations end after this count or after this fraction of a slice, so that a flood of requests
+# cannot starve the long-running work.
 FREE_ITERATIONS_MAX: Final = 6
 FREE_SHARE: Final = 1 / 3
-# Rows of the database, or items in memory, that one step visits. Tombstones count too. Writing so many keys
-# takes five to ten milliseconds, reading them one.
+# Database rows (including tombstones) or in-memory items per step. Writing this many keys takes 5 to 10 ms,
+# and reading them takes 1 ms.
 ROWS_MAX: Final = 1024
 
-# The kinds of the steps that belong to one call of a client. The later steps of a large range are a kind of
-# their own, so that a small range does not wait for one step of each large one.
+# The work kinds for steps of client RPCs. The later steps of a large range have their own kind, so that a
+# small range does not wait for one step of every large range.
 CALLS: Final = "calls"
 LONG_CALLS: Final = "long_calls"
 
 
 class Lane:
-    """One connection in the scheduler. Its steps of one kind run in the order of their arrival.
+    """A connection's queue in the scheduler. Its steps of each kind run in arrival order.
 
     Attributes:
-        user: lanes with the same user share one turn. Empty if unknown.
+        user: lanes with the same user share one turn. Empty if the user is unknown.
     """
 
     def __init__(self) -> None:
@@ -48,13 +48,13 @@ class Lane:
 
 
 class Work:
-    """One kind of work, with its waiting steps.
+    """One kind of work and its queued steps.
 
     Attributes:
         name: its label in metrics and log lines.
-        size: the number of waiting steps.
-        backlog: returns how many items wait, such as calls, entries or watchers.
-        busy_s: the time that its steps have taken so far.
+        size: the number of queued steps.
+        backlog: returns the number of waiting items, such as RPCs, entries or watchers.
+        busy_s: the total time spent in its steps.
     """
 
     def __init__(self, name: str, backlog: Callable[[], int] | None = None) -> None:
@@ -63,13 +63,14 @@ class Work:
         self.backlog: Callable[[], int] = backlog or (lambda: self.size)
         self.busy_s = 0.0
         self._own_lane = Lane()
-        # The lanes with steps, by their user or else by themselves, and the order of these keys' turns.
+        # The lanes that have queued steps, keyed by user (or by the lane itself if it has no user), and the
+        # round-robin order of those keys.
         self._lanes: dict[object, deque[Lane]] = {}
         self._turns: deque[object] = deque()
         self._steps: dict[Lane, deque[Callable[[], None]]] = {}
 
     def add(self, step: Callable[[], None], lane: Lane | None = None) -> None:
-        """Queue a step. Those without a lane share one."""
+        """Queue a step. Steps without a lane share a default lane."""
         lane = self._own_lane if lane is None else lane
         if lane not in self._steps:
             self._steps[lane] = deque()
@@ -83,7 +84,7 @@ class Work:
         self.size += 1
 
     def take(self) -> Callable[[], None]:
-        """Remove and return the step whose turn it is."""
+        """Remove and return the next step in round-robin order."""
         key = self._turns.popleft()
         lanes = self._lanes[key]
         lane = lanes.popleft()
@@ -103,7 +104,7 @@ class Work:
 
 
 class Scheduler:
-    """Gives the kinds of long work their turns.
+    """Runs the kinds of long-running work round-robin, one time slice each.
 
     Args:
         call_soon: schedules a callback in the next iteration of the event loop.
@@ -111,8 +112,8 @@ class Scheduler:
 
     Attributes:
         kinds: all kinds of work.
-        guard: runs the step of a job. A member sets it, so that an exception in a job ends the member. An
-            exception in the step of a call ends only that call.
+        guard: wraps each step of a job. The member sets it so that an exception in a job stops the member. An
+            exception in an RPC's step only fails that RPC.
     """
 
     def __init__(
@@ -133,24 +134,24 @@ class Scheduler:
         self.kinds = [self._calls, self._long_calls]
         self._turns: deque[Work] = deque()
         self._is_scheduled = False
-        self._spent_s = 0.0  # by `run` since the last slice
+        self._spent_s = 0.0  # time spent in `run` since the last slice
         self._free_iterations = 0
         self._free_until = 0.0
         self._longest_name = ""
         self._longest_s = 0.0
 
     def job(self, name: str, step: Callable[[], bool], backlog: Callable[[], int]) -> Job:
-        """Add a kind of work that one job does. `step` returns whether it could continue at once."""
+        """Register a job as a new kind of work. `step` returns whether it has more work ready."""
         work = Work(name, backlog)
         self.kinds.append(work)
         return Job(self, work, step)
 
     def add(self, step: Callable[[], None], lane: Lane | None = None) -> None:
-        """Run the step of a call in a later iteration. With a lane, it counts as a step of a long call."""
+        """Run an RPC's step in a later iteration. If `lane` is given, the step is queued as a long call."""
         self.enqueue(self._calls if lane is None else self._long_calls, step, lane)
 
     def run(self, step: Callable[[], None], lane: Lane | None = None) -> None:
-        """Run the step of a call now, or later if other calls are waiting or have used up their time."""
+        """Run an RPC's step now, or queue it if other RPCs are waiting or the time slice is used up."""
         calls = self._calls
         if calls.size or self._spent_s > self._slice_s:
             self.enqueue(calls, step, lane)
@@ -167,19 +168,19 @@ class Scheduler:
                 self._schedule()
 
     def enqueue(self, work: Work, step: Callable[[], None], lane: Lane | None = None) -> None:
-        """Run a step in a later iteration, when its kind has its turn."""
+        """Queue a step to run in a later iteration, during its kind's time slice."""
         if not work.size and work not in self._turns:
             self._turns.append(work)
         work.add(step, lane)
         self._schedule()
 
     def note(self, name: str, took_s: float) -> None:
-        """Record a piece of work for `take_longest`. Also for work that runs outside of the scheduler."""
+        """Record a duration for `take_longest`. The work may also have run outside the scheduler."""
         if took_s > self._longest_s:
             self._longest_name, self._longest_s = name, took_s
 
     def take_longest(self) -> tuple[str, float]:
-        """Return name and duration of the longest piece of work since the last call."""
+        """Return the name and duration of the longest piece of work since the last call, and reset them."""
         longest = self._longest_name, self._longest_s
         self._longest_name, self._longest_s = "", 0.0
         return longest
@@ -218,7 +219,7 @@ class Scheduler:
 
 
 class Job:
-    """Long work of the member itself. After `wake` its steps run until one returns False."""
+    """A long-running internal task of the member. After `wake`, its steps run until one returns False."""
 
     def __init__(self, scheduler: Scheduler, work: Work, step: Callable[[], bool]) -> None:
         self._scheduler = scheduler

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class State:
-    """All stores on top of one backend. A received snapshot replaces them together."""
+    """All stores that share one backend. A received snapshot replaces them together."""
 
     backend: Backend
     store: Store
