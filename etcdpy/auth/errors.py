@@ -1,4 +1,4 @@
-"""Errors of authentication and authorization. `rpc.grpc.errors` has the texts that clients receive."""
+"""Authentication and authorization errors. `rpc.grpc.errors` has the messages that clients receive."""
 
 
 class AuthError(Exception):
@@ -6,15 +6,15 @@ class AuthError(Exception):
 
 
 class RootUserNotExist(AuthError):
-    """AuthEnable, but the user root does not exist."""
+    """Auth cannot be enabled because the root user does not exist."""
 
 
 class RootRoleNotExist(AuthError):
-    """AuthEnable, but the user root does not have the role root."""
+    """Auth cannot be enabled because the root user does not have the root role."""
 
 
 class UserAlreadyExist(AuthError):
-    """UserAdd with the name of an existing user."""
+    """A user with this name already exists."""
 
 
 class UserEmpty(AuthError):
@@ -26,7 +26,7 @@ class UserNotFound(AuthError):
 
 
 class RoleAlreadyExist(AuthError):
-    """RoleAdd with the name of an existing role."""
+    """A role with this name already exists."""
 
 
 class RoleNotFound(AuthError):
@@ -34,11 +34,11 @@ class RoleNotFound(AuthError):
 
 
 class RoleEmpty(AuthError):
-    """RoleAdd with an empty name."""
+    """The role name is empty."""
 
 
 class NameTooLong(AuthError):
-    """UserAdd or RoleAdd with a name that does not fit into a snapshot."""
+    """The user or role name is too long to be stored in a snapshot."""
 
 
 class AuthFailed(AuthError):
@@ -58,7 +58,7 @@ class VerifyOnlyKey(AuthError):
 
 
 class PermissionNotGiven(AuthError):
-    """RoleGrantPermission without a permission."""
+    """A RoleGrantPermission request contains no permission."""
 
 
 class PermissionDenied(AuthError):
@@ -66,15 +66,15 @@ class PermissionDenied(AuthError):
 
 
 class RoleNotGranted(AuthError):
-    """UserRevokeRole with a role that the user does not have."""
+    """The role cannot be revoked because the user does not have it."""
 
 
 class PermissionNotGranted(AuthError):
-    """RoleRevokePermission with a permission that the role does not have."""
+    """The permission cannot be revoked because the role does not have it."""
 
 
 class AuthNotEnabled(AuthError):
-    """Authenticate while auth is disabled."""
+    """A client tried to authenticate while auth is disabled."""
 
 
 class InvalidAuthToken(AuthError):
@@ -82,23 +82,23 @@ class InvalidAuthToken(AuthError):
 
 
 class InvalidAuthMgmt(AuthError):
-    """A change that would remove the last administrator, or a permission with an invalid range."""
+    """The change would remove the root user's access, or grants a permission with an invalid range."""
 
 
 class AuthOldRevision(AuthError):
-    """Users or roles changed between the check of a request and its execution."""
+    """Users or roles changed between authorizing a request and executing it."""
 
 
 class TokenNotSigned(AuthError):
     """The signing key does not match the signing method."""
 
     def __str__(self) -> str:
-        """Return the text of the JWT library that etcd uses."""
+        """Return the same message as the JWT library that etcd uses."""
         return "key is invalid"
 
 
 class BadTokenOptions(AuthError):
-    """The value of `--auth-token` is invalid, or its keys cannot be read; the text is etcd's."""
+    """`--auth-token` is invalid, or its keys cannot be read. The messages match etcd's."""
 
     def __init__(self, text: str = "auth: invalid auth options") -> None:
         super().__init__(text)

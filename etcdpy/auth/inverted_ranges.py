@@ -1,9 +1,9 @@
 """Permission checks for requests with an inverted range, such as [z, c), with the same result as in etcd.
 
-Such a range contains no key, but a client can request it. etcd stores the permissions of a user in a red-
-black tree, and its search assumes that the end of a range is greater than its start. For an inverted range,
-the shape of the tree determines whether the search finds the permission that contains the first key. All
-members need the same result when they apply a request, so this tree has the same shape as etcd's.
+Such a range contains no key, but a client can request it. etcd stores a user's permissions in a red-black
+tree, and its search assumes that a range ends after its start. For an inverted range, the shape of the tree
+determines whether the search finds the permission that contains the start key. All members must get the same
+result when they apply a request, so this tree has the same shape as etcd's.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class _Node:
-    """A permission in the tree; `children` are the roots of the smaller and the greater ones."""
+    """A tree node for one permission. `children` holds the left and right subtrees."""
 
     __slots__ = ("begin", "children", "end", "is_red", "parent")
 
@@ -49,7 +49,7 @@ class PermissionTree:
             elif (0, key) < node.end:
                 return True
             elif node.begin < range_end:
-                # Otherwise etcd skips the subtree, although greater permissions may contain the key.
+                # etcd descends only in this case, even though a skipped subtree may contain the key.
                 remaining += node.children
         return False
 
@@ -67,7 +67,7 @@ class PermissionTree:
         self._balance(node)
 
     def _balance(self, node: _Node) -> None:
-        """Restore the invariant that a red node has a black parent, from a new red node upwards."""
+        """Restore the invariant that a red node has a black parent, working up from a new red node."""
         while (parent := node.parent) is not None and parent.is_red:
             grandparent = parent.parent
             assert grandparent is not None, "the root is red"
@@ -88,7 +88,7 @@ class PermissionTree:
             node.is_red = False
 
     def _rotate(self, node: _Node, side: int) -> None:
-        """Rotate a subtree: move the node down to `side` and its child of the other side up."""
+        """Rotate a subtree: move `node` down toward `side`, and move its opposite child up."""
         child = node.children[1 - side]
         assert child is not None, "no child to move up"
         moved = node.children[1 - side] = child.children[side]

@@ -1,15 +1,15 @@
 """Signed auth tokens: JSON Web Tokens with etcd's claims `username`, `revision` and `exp`.
 
-Every member with the key can verify a token, without a table and after a restart. A token contains the auth
-revision of its login, so it becomes outdated with the next change of users or roles, and the client has to
-log in again. A member that has only a public key verifies tokens but cannot sign them.
+Any member that has the key can verify a token without a token table, even after a restart. A token contains
+the auth revision at login, so the next change to users or roles makes it stale, and the client has to log in
+again. A member that has only the public key can verify tokens but not sign them.
 
-etcd compares the revision only for reads and writes of keys. For all other requests a token is valid until it
-expires, even if the user's password has been changed. Our tokens have the additional claim `password_id`,
-which invalidates them when the password changes. Members of etcd ignore this claim and do not create it.
+etcd checks the revision only for reads and writes of keys. For all other requests a token is valid until it
+expires, even after the user's password has changed. Our tokens have an additional claim, `password_id`, which
+invalidates them when the password changes. etcd members neither check nor create this claim.
 
 PyJWT creates and verifies the signatures. The claims are checked here, with the caller's clock and the rules
-of etcd's JWT library: `exp` and `nbf` are checked if they are present, and no other claims.
+of etcd's JWT library: only `exp` and `nbf` are checked, and only if present.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ PublicKey = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519Public
 _RSA: tuple[type, type] = (rsa.RSAPrivateKey, rsa.RSAPublicKey)
 _EC: tuple[type, type] = (ec.EllipticCurvePrivateKey, ec.EllipticCurvePublicKey)
 _ED25519: tuple[type, type] = (ed25519.Ed25519PrivateKey, ed25519.Ed25519PublicKey)
-# Signing method -> types of its keys; None if the key is a secret that all members share.
+# Maps each signing method to its private and public key types, or to None if it uses a shared secret.
 METHODS: Final[dict[str, tuple[type, type] | None]] = {
     **dict.fromkeys(("HS256", "HS384", "HS512")),
     **dict.fromkeys(("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"), _RSA),
@@ -83,7 +83,7 @@ class JwtTokens:
             self._jws.register_algorithm(method, _AnySecret(_HASHES[method]))
 
     def new_token_prefix(self) -> str:
-        """Return "": a signed token has no random part."""
+        """Return an empty prefix, because a signed token has no random part."""
         return ""
 
     def assign(self, username: str, revision: int, word: str, index: int, password_id: str = "") -> str:
@@ -97,7 +97,7 @@ class JwtTokens:
             raise VerifyOnlyKey
         curve = _CURVES.get(self._method)
         if curve is not None and not isinstance(self._keys.signing.curve, curve):
-            raise TokenNotSigned  # old releases of PyJWT would sign
+            raise TokenNotSigned  # older PyJWT releases would sign with the wrong curve
         claims = {"exp": int(self._clock() + self._ttl_s), "revision": revision, "username": username}
         if password_id:
             claims[_PASSWORD_ID] = password_id
@@ -112,7 +112,7 @@ class JwtTokens:
         try:
             payload = self._jws.decode(token, self._keys.verifying, algorithms=[self._method])
             claims = json.loads(payload)
-        except (jwt.PyJWTError, ValueError):  # ValueError: invalid JSON or Unicode, or a key of a wrong curve
+        except (jwt.PyJWTError, ValueError):  # ValueError: bad JSON or Unicode, or a key on the wrong curve
             return None
         if not isinstance(claims, dict) or not self._is_valid_now(claims):
             return None
@@ -133,17 +133,17 @@ class JwtTokens:
         return True
 
     def required_index(self, token: str) -> int:
-        """Return 0: a signed token can always be checked."""
+        """Return 0, because a signed token can be verified without waiting for a log entry."""
         return 0
 
     def enable(self) -> None:
-        """Do nothing."""
+        """Do nothing, because signed tokens need no state."""
 
     def disable(self) -> None:
-        """Do nothing. Disabling auth changes the revision, which makes the tokens outdated."""
+        """Do nothing. Disabling auth increments the auth revision, which makes all tokens stale."""
 
     def invalidate_user(self, username: str) -> None:
-        """Do nothing. The change of the user has a new revision, which makes the tokens outdated."""
+        """Do nothing. Changing a user increments the auth revision, which makes all tokens stale."""
 
 
 class _AnySecret(HMACAlgorithm):

@@ -1,7 +1,6 @@
-"""Password hashes with bcrypt, compatible with etcd.
+"""Password hashing with bcrypt, compatible with etcd.
 
-Hashing takes about fifty milliseconds of processor time by design, so the hashing functions have to run in a
-thread.
+By design, hashing takes about fifty milliseconds of CPU time, so the hashing functions must run in a thread.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ _HASH: Final = re.compile(rb"\$2[a-z]?\$[0-9]+\$[./A-Za-z0-9]{%d}" % _SALT_AND_H
 
 
 def encode_password(password: str) -> bytes:
-    """Return the password as bytes. Raises PasswordTooLong if bcrypt would ignore a part of it."""
+    """Return the password as bytes. Raises PasswordTooLong if bcrypt would truncate it."""
     data = password.encode()
     if len(data) > PASSWORD_BYTES_MAX:
         raise PasswordTooLong
@@ -41,11 +40,11 @@ def hash_password(password: bytes, cost: int) -> bytes:
 def password_matches(password: str, hashed: bytes) -> bool:
     """Return whether a password matches a hash.
 
-    Bytes after the 72nd are ignored: older releases hashed longer passwords in this way.
+    Only the first 72 bytes are compared, because older releases truncated longer passwords when hashing.
     """
     import bcrypt
 
-    if not _HASH.fullmatch(hashed):  # before 4.3, bcrypt panics on a truncated one
+    if not _HASH.fullmatch(hashed):  # bcrypt before 4.3 panics on a truncated hash
         return False
     try:
         return bcrypt.checkpw(password.encode()[:PASSWORD_BYTES_MAX], hashed)
@@ -74,10 +73,10 @@ def encode_hash(hashed: bytes) -> str:
 
 
 def decode_hash(password: str, hashed: str, cost: int) -> bytes:
-    """Return the hash in a log entry. Entries of releases before 3.5 contain the password itself.
+    """Return the password hash from a log entry. Hash the plaintext that etcd before 3.5 logged.
 
     Raises:
-        NoPasswordUser: the hash is not base64; etcd returns this error.
+        NoPasswordUser: the hash is not valid base64. etcd returns the same error.
     """
     if password and not hashed:
         return hash_password(encode_name(password)[:PASSWORD_BYTES_MAX], cost)

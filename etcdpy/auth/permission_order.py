@@ -1,9 +1,9 @@
-"""Sorts the permissions of a role by key, with the same order of equal keys as in etcd.
+"""Sort a role's permissions by key, breaking ties exactly as etcd does.
 
 A grant replaces the first permission with the same key (`AuthStore.role_grant_permission`), so all members
-need the same order. etcd uses Go's `sort.Sort`, a pattern-defeating quicksort that changes the order of equal
-keys in roles with 13 to 49 permissions. This module implements that algorithm for a list in which only the
-last permission may be out of order.
+need the same order. etcd uses Go's `sort.Sort`, a pattern-defeating quicksort that reorders equal keys in
+roles with 13 to 49 permissions. This module implements that algorithm for a list in which only the last
+permission may be out of order.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ if TYPE_CHECKING:
     from etcdpy.proto.auth_pb2 import Permission
 
 INSERTION_MAX = 12
-"""For at most this number of elements Go uses an insertion sort, which is stable."""
+"""Go sorts up to this many elements with insertion sort, which is stable."""
 SHIFTING_MIN = 50
-"""From this number on Go first moves single elements to their position, which is sufficient here."""
+"""From this size on, Go first shifts misplaced elements into position, which here equals a stable sort."""
 
 _WORD = 2**64 - 1
 _by_key = operator.attrgetter("key")
 
 
 def sort_permissions(permissions: Iterable[Permission]) -> list[Permission]:
-    """Sort permissions of which only the last may be out of order."""
+    """Sort a list of permissions in which only the last one may be out of order."""
     items = list(permissions)
     if len(items) < SHIFTING_MIN:
         _sort(items, 0, len(items))
@@ -65,7 +65,7 @@ def _partition(
 ) -> tuple[int, bool]:
     """Move the pivot to the start, followed by the items for which `goes_left(key, pivot key)` is true.
 
-    Return the last position on the left, and whether the items were partitioned before.
+    Return the last position of the left part, and whether the items were already partitioned.
     """
     _swap(items, start, pivot)
     key = items[start].key
@@ -94,7 +94,7 @@ def _median(items: list[Permission], places: list[int]) -> tuple[int, bool]:
 
 
 def _scatter(items: list[Permission], start: int, end: int) -> None:
-    """Swap three elements around the middle with others, chosen by Go's generator with a fixed seed."""
+    """Swap three middle elements with pseudo-random others, using Go's deterministic generator."""
     random = size = end - start
     for place in range(start + size // 4 * 2 - 1, start + size // 4 * 2 + 2):
         random ^= random << 13 & _WORD

@@ -1,8 +1,8 @@
 """Unions of key ranges: the keys that a user may read or write.
 
-The ranges of all roles of a user are merged. So [a, b) and [b, c) together allow a request for [a, c), as in
-etcd. Ranges have the form of the protocol: an empty `range_end` means a single key, a zero byte means all
-following keys.
+The ranges of all of a user's roles are merged, so [a, b) and [b, c) together allow a request for [a, c), as
+in etcd. Ranges follow the API's convention: an empty `range_end` means a single key, and a zero byte means
+all following keys.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 TO_THE_END = b"\0"
 
-# (0, key), or (1, b"") for the end of all keys, which is greater than every key.
+# A sortable range end: (0, key), or (1, b"") for an open end, which is greater than every key.
 RangeEnd = tuple[int, bytes]
 _LAST: RangeEnd = (1, b"")
 
@@ -34,9 +34,9 @@ def is_valid_range(key: bytes, range_end: bytes) -> bool:
 
 
 class KeyRanges:
-    """A union of ranges, stored as sorted disjoint intervals for lookup by bisection.
+    """A union of ranges, stored as sorted disjoint intervals for binary search.
 
-    Other unions may be among the ranges. They are not copied, so that many users can share a large role.
+    A union may include other `KeyRanges` by reference, so that many users can share one large role.
     """
 
     __slots__ = ("_ends", "_ranges", "_shared", "_starts", "_tree")
@@ -59,8 +59,8 @@ class KeyRanges:
     def covers(self, key: bytes, range_end: bytes) -> bool:
         """Return whether the union contains every key of the range.
 
-        For an empty range, [a, a), the union has to contain its first key. For an inverted range, etcd's
-        search also has to find it, see `inverted_ranges`.
+        For an empty range [a, a), the union must contain the key a. For an inverted range, etcd's search must
+        also find the start key (see `inverted_ranges`).
         """
         reached = self.end_at(key)
         if reached is None or not range_end:

@@ -1,11 +1,11 @@
-"""The replicated state of auth: users, roles and permissions, and the permission checks.
+"""The replicated auth state (users, roles and permissions), and the permission checks.
 
 Changes come from applied log entries and have the same result on every member. Each successful change, except
-enabling auth, increments the *auth revision*. A request that was checked at an older revision is refused when
-it is applied, because its permission may have been revoked in the meantime.
+enabling auth, increments the *auth revision*. A request that was authorized at an older revision is refused
+when it is applied, because its permission may have been revoked in the meantime.
 
 The state is stored in three backend buckets in etcd's format: `auth` (enabled, revision), `authUsers` and
-`authRoles`. It is also kept in memory, because every request of a user needs it.
+`authRoles`. It is also kept in memory, because every authenticated request needs it.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from etcdpy.auth.tokens import Tokens
 
 ROOT: Final = "root"
-"""Name of the administrator that has to exist while auth is enabled, and of the role with all permissions."""
+"""Name of the admin user, which must exist while auth is enabled, and of the role with all permissions."""
 
 _ROOT: Final = ROOT.encode()
 
@@ -59,7 +59,7 @@ FIRST_REVISION: Final = 1
 _BEARER: Final = "Bearer "
 _READING = (Permission.READ, Permission.READWRITE)
 _WRITING = (Permission.WRITE, Permission.READWRITE)
-# The key ranges of a role with more permissions are merged once, for all its users.
+# A role with at least this many permissions has its key ranges merged once and shared by all its users.
 SHARED_PERMISSIONS_MIN: Final = 32
 _ROOT_PERMISSION = Permission(permType=Permission.READWRITE, range_end=TO_THE_END)
 
@@ -84,10 +84,10 @@ class AuthStore:
     """All users and roles of a cluster.
 
     Attributes:
-        is_enabled: whether auth is enabled. Requests read nothing else of the store while it is disabled.
-        revision: number of changes to users, roles and permissions, starting with 1.
-        tokens: the token provider. It is kept when a snapshot replaces the store.
-        visited: counts the users, roles and permissions that loops have visited. The applier resets it.
+        is_enabled: whether auth is enabled. While it is disabled, requests read no other auth state.
+        revision: the auth revision. It starts at 1 and counts changes to users, roles and permissions.
+        tokens: the token provider. It is preserved when a snapshot replaces the store.
+        visited: the number of users, roles and permissions visited, as a cost measure. The applier resets it.
     """
 
     def __init__(
@@ -106,7 +106,7 @@ class AuthStore:
         self._users = {decode_name(user.name): user for user in users}
         self._roles = {decode_name(role.name): role for role in roles}
         self._admins = {name for name, user in self._users.items() if _ROOT in user.roles}
-        # What may be read and written: by the name of a user, and by that of a large role.
+        # Caches of (readable, writable) key ranges: per user, and per large role.
         self._permitted: dict[str, tuple[KeyRanges, KeyRanges]] = {}
         self._shared: dict[bytes, tuple[KeyRanges, KeyRanges]] = {}
         self.visited = 0
@@ -137,23 +137,23 @@ class AuthStore:
         return self.tokens.required_index(token.removeprefix(_BEARER))
 
     def password_hash_of(self, username: str) -> bytes:
-        """Return the hash with which the password of a login has to be compared.
+        """Return the hash against which a login's password must be checked.
 
         Raises:
-            AuthNotEnabled, NoPasswordUser: the login is refused for any password.
+            AuthNotEnabled, NoPasswordUser: the login is refused regardless of the password.
         """
         if not self.is_enabled:
             raise AuthNotEnabled
         user = self._users.get(username)
         if user is None:
-            # A comparison always takes place, so that the response time does not reveal which users exist.
+            # Compare against a dummy hash, so that the response time does not reveal which users exist.
             return passwords.dummy_hash(self.bcrypt_cost)
         if user.options.no_password:
             raise NoPasswordUser
         return user.password
 
     def authenticate(self, username: str, prefix: str, index: int) -> pb.AuthenticateResponse:
-        """Create a token. The member that has proposed the login has already compared the password."""
+        """Create a token. The member that proposed the login has already verified the password."""
         if not self.is_enabled:
             raise AuthNotEnabled
         user = self._users.get(username)
@@ -169,7 +169,7 @@ class AuthStore:
         """Check that the user may read all keys of the range.
 
         Raises:
-            UserEmpty, AuthOldRevision, PermissionDenied: if not.
+            UserEmpty, AuthOldRevision, PermissionDenied: the check failed.
         """
         if self.is_enabled:
             self._check_keys(info, key, range_end, 0)
@@ -180,7 +180,7 @@ class AuthStore:
             self._check_keys(info, key, range_end, 1)
 
     def permitted_end(self, info: AuthInfo, key: bytes, *, writes: bool) -> bytes | None:
-        """Check one key. Return a greater one before which all are permitted too, None if all greater are.
+        """Check access to `key`. Return the end of a permitted range that contains it, or None if unbounded.
 
         Raises the same errors as `check_read`.
         """
@@ -193,10 +193,10 @@ class AuthStore:
         return None if end[0] else end[1]
 
     def check_admin(self, info: AuthInfo) -> None:
-        """Check that the user has the role root.
+        """Check that the user has the root role.
 
         Raises:
-            UserEmpty, UserNotFound, PermissionDenied: if not.
+            UserEmpty, UserNotFound, PermissionDenied: the check failed.
         """
         if not self.is_enabled:
             return
@@ -209,11 +209,11 @@ class AuthStore:
 
     @property
     def root(self) -> AuthInfo:
-        """The user root at the current auth revision, or `NO_USER` if auth is disabled."""
+        """The root user at the current auth revision, or `NO_USER` if auth is disabled."""
         return AuthInfo(ROOT, self.revision) if self.is_enabled else NO_USER
 
     def is_admin(self, info: AuthInfo) -> bool:
-        """Return whether a user has the role root, or auth is disabled."""
+        """Return whether a user has the root role, or auth is disabled."""
         return not self.is_enabled or info.username in self._admins
 
     def has_role(self, username: str, role: str) -> bool:
@@ -227,7 +227,7 @@ class AuthStore:
             raise PermissionDenied
 
     def _permitted_ranges(self, info: AuthInfo) -> tuple[KeyRanges, KeyRanges] | None:
-        """Return the keys that a user may read and those that a user may write; None for the role root."""
+        """Return a user's (readable, writable) key ranges, or None if the user has the root role."""
         if info.revision == 0:
             raise UserEmpty
         if info.revision < self.revision:
@@ -323,7 +323,7 @@ class AuthStore:
     ) -> pb.AuthUserChangePasswordResponse:
         """Change the password of a user and invalidate the user's tokens.
 
-        A user that was created without a password does not get one.
+        A user that was created with `no_password` stays without a password.
         """
         user = self._user(request.name)
         password = b""
@@ -336,7 +336,7 @@ class AuthStore:
         return pb.AuthUserChangePasswordResponse()
 
     def user_grant_role(self, request: pb.AuthUserGrantRoleRequest) -> pb.AuthUserGrantRoleResponse:
-        """Grant a role to a user. The role root can be granted before it exists."""
+        """Grant a role to a user. The root role can be granted before it exists."""
         user = self._user(request.user)
         if request.role != ROOT:
             self._role(request.role)
@@ -401,7 +401,7 @@ class AuthStore:
         return pb.AuthRoleDeleteResponse()
 
     def role_get(self, request: pb.AuthRoleGetRequest) -> pb.AuthRoleGetResponse:
-        """Return the permissions of a role. The role root has all permissions, which are not stored."""
+        """Return the permissions of a role. The root role implicitly has all permissions."""
         role = self._role(request.role)
         permissions = [_ROOT_PERMISSION] if request.role == ROOT else role.keyPermission
         return pb.AuthRoleGetResponse(perm=permissions)
@@ -416,8 +416,8 @@ class AuthStore:
     ) -> pb.AuthRoleGrantPermissionResponse:
         """Grant a permission to a role.
 
-        It replaces a permission with the same range only if that is the first one with its key; otherwise
-        both are kept. etcd behaves like this, and all members have to do the same.
+        An existing permission with the same range is replaced only if it is the first permission with that
+        start key; otherwise both are kept. This quirk matches etcd, because all members must behave the same.
         """
         if not request.HasField("perm"):
             raise PermissionNotGiven

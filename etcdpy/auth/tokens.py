@@ -1,15 +1,14 @@
-"""Auth tokens, which clients send instead of a password: simple tokens, and the choice of the token provider.
+"""Auth tokens, which clients send instead of a password: simple tokens, and selection of the provider.
 
-A *simple* token consists of a random prefix and a log index. Every member has a table of these tokens and
-removes those that were not used for their time to live. The table is not part of the replicated state: a
-member that restarts or receives a snapshot does not know the tokens of the meantime, and clients have to log
-in again. A *JWT* is signed and contains the user and the auth revision (`jwt_tokens`).
+A *simple* token consists of a random prefix and a log index. Every member keeps a table of these tokens, and
+removes those that go unused for their time to live. The table is not replicated state: a member that restarts
+or receives a snapshot misses the tokens issued in the meantime, and their clients have to log in again. A
+*JWT* is signed and contains the user and the auth revision (see `jwt_tokens`).
 
-The form of a simple token is `prefix.index`. Up to etcd 3.5.2 the index is that of the login's log entry;
-since 3.5.3 it is the previous one. Members of etcd compare the whole text, so each release accepts only one
-form. We accept both. `server.apply.repeated_logins` creates tokens that all members accept.
-
-From the index a member recognises a token whose log entry it has not applied yet (`required_index`).
+A simple token has the form `prefix.index`. Up to etcd 3.5.2, the index is that of the login's log entry;
+since 3.5.3 it is one less. etcd compares the whole string, so each release accepts only one form. We accept
+both, and `server.apply.repeated_logins` creates tokens that all members accept. The index also lets a member
+recognise a token whose log entry it has not applied yet (`required_index`).
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ if TYPE_CHECKING:
 
 TTL_DEFAULT_S: Final = 300
 PREFIX_LETTERS: Final = 16
-# The expired tokens that one login removes. It adds two.
+# Maximum number of expired tokens that one login removes. Each login adds two tokens.
 EXPIRED_TOKENS_MAX: Final = 64
 INDEX_MAX: Final = 2**64 - 1
 
@@ -36,7 +35,7 @@ INDEX_MAX: Final = 2**64 - 1
 class AuthInfo:
     """The user of a request, and the auth revision at which the user was identified (0 for no user).
 
-    `password_id` identifies the password of the login, if the token contains it.
+    `password_id` identifies the password used to log in, if the token carries it.
     """
 
     username: str
@@ -51,7 +50,7 @@ class Tokens(Protocol):
     """A token provider (`--auth-token`)."""
 
     def new_token_prefix(self) -> str:
-        """Return the random part of a new token. It is in the log, so that all members create the same token.
+        """Return the random part of a new token. It goes into the log, so all members create the same token.
 
         Raises:
             AuthFailed: tokens are disabled.
@@ -84,11 +83,11 @@ class NoTokens:
     """The provider for `--auth-token=''`: users can only be identified by their certificates."""
 
     def new_token_prefix(self) -> str:
-        """Raise AuthFailed."""
+        """Raise AuthFailed, because tokens are disabled."""
         raise AuthFailed
 
     def assign(self, username: str, revision: int, prefix: str, index: int, password_id: str = "") -> str:
-        """Raise AuthFailed."""
+        """Raise AuthFailed, because tokens are disabled."""
         raise AuthFailed
 
     def identify(self, token: str, revision: int) -> AuthInfo | None:
@@ -100,13 +99,13 @@ class NoTokens:
         return 0
 
     def enable(self) -> None:
-        """Do nothing."""
+        """Do nothing, because there are no tokens."""
 
     def disable(self) -> None:
-        """Do nothing."""
+        """Do nothing, because there are no tokens."""
 
     def invalidate_user(self, username: str) -> None:
-        """Do nothing."""
+        """Do nothing, because there are no tokens."""
 
 
 class SimpleTokens:
@@ -121,7 +120,7 @@ class SimpleTokens:
         self._ttl_s = ttl_s if ttl_s > 0 else TTL_DEFAULT_S
         self._clock = clock
         self._is_enabled = False
-        # Token -> user and time of the last use, in the order of that time, so expired ones come first.
+        # Maps each token to (user, time of last use), least recently used first.
         self._uses: OrderedDict[str, tuple[str, float]] = OrderedDict()
         self._tokens_by_user: dict[str, set[str]] = {}
 
@@ -133,13 +132,13 @@ class SimpleTokens:
         return "".join(secrets.choice(string.ascii_letters) for _ in range(PREFIX_LETTERS))
 
     def assign(self, username: str, revision: int, prefix: str, index: int, password_id: str = "") -> str:
-        """Store a new token in the forms of etcd up to 3.5.2 and since 3.5.3, and return the latter."""
+        """Store a new token in both forms (etcd up to 3.5.2, and since 3.5.3), and return the newer form."""
         token = f"{prefix}.{index - 1}"
         now = self._clock()
         self._expire(now)
         if self._is_enabled:
             for form in (token, f"{prefix}.{index}"):
-                self._remove(form)  # see `server.apply.repeated_logins`
+                self._remove(form)  # it may exist already (see `server.apply.repeated_logins`)
                 self._uses[form] = (username, now)
                 self._tokens_by_user.setdefault(username, set()).add(form)
         return token
@@ -159,7 +158,7 @@ class SimpleTokens:
         return AuthInfo(username, revision)
 
     def required_index(self, token: str) -> int:
-        """Return 0 for a known token, otherwise the index after the one in the token."""
+        """Return 0 for a known or malformed token, otherwise the token's log index plus one."""
         if token in self._uses:
             return 0
         parts = token.split(".")

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 __all__ = ["BoltFile"]
 
-# In the header of a freelist, this count means that the first 8 bytes of the page contain the number of ids.
+# This count in a freelist header means that the real count is in the first 8 bytes after the header.
 _IDS_COUNT_OVERFLOW: Final = 0xFFFF
 _PAGE_ID_BYTES: Final = 8
 _REPORT_BYTES: Final = 1 << 20
@@ -55,7 +55,7 @@ Row = tuple[bytes, bytes]
 class _Node:
     """Position and header of a tree page or an inline bucket.
 
-    The keys have to be in the range [low, high).
+    Its keys must lie in the range [low, high).
     """
 
     __slots__ = ("elements", "end", "flags", "high", "low", "offset")
@@ -87,7 +87,7 @@ class BoltFile:
 
     @classmethod
     def map(cls, descriptor: int, name: str) -> BoltFile:
-        """As `open`, for an open file, which may be closed afterwards."""
+        """Like `open`, but take a file descriptor, which may be closed afterwards."""
         try:
             data = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
         except ValueError as error:  # an empty file cannot be mapped
@@ -123,7 +123,7 @@ class BoltFile:
         """Yield the keys and values of a bucket in ascending order. Raises NoSuchBucket and CorruptFile.
 
         Args:
-            on_leaf: called with start and end of each leaf, whose bytes this iteration does not read again.
+            on_leaf: called with the start and end offset of each leaf once the iteration is done reading it.
         """
         roots = self._find_roots()
         if bucket not in roots:
@@ -132,12 +132,13 @@ class BoltFile:
         return chain.from_iterable(self._walk_rows(self._root_node(roots[bucket], visited), visited, on_leaf))
 
     def arriving_leaves(self, page_id: int, wait: Callable[[int], int]) -> Iterator[list[Row]]:
-        """Yield the rows of the leaves from a page on, in the order of the file and up to the root bucket.
+        """Yield each leaf's rows in file order, from `page_id` up to the root bucket.
 
-        This needs no branches, so it can read the last bucket of a `DatabaseBuilder` while the file arrives.
+        This ignores branch pages, so it can read the last bucket of a `DatabaseBuilder` while the file is
+        still being received.
 
         Args:
-            wait: returns the number of bytes that have arrived, when it is at least its argument.
+            wait: blocks until at least the given number of bytes has arrived, and returns the actual number.
         """
         page_bytes, visited = self.meta.page_bytes, _VisitedPages(self.meta.high_water)
         arrived, previous = 0, b""
@@ -162,7 +163,7 @@ class BoltFile:
             deque(self.items(bucket), maxlen=0)
 
     def check_pages(self, on_read: Callable[[int], None] | None = None) -> dict[bytes, int]:
-        """As `check`, but leave the records to `items`. Return the number of records of each bucket.
+        """Like `check`, but do not read the records. Return the number of records in each bucket.
 
         Args:
             on_read: called with the number of bytes that were checked since its last call.
@@ -234,7 +235,7 @@ class BoltFile:
                 yield node
 
     def _read_leaf(self, leaf: _Node, previous: bytes, expected_flags: int) -> list[Row]:
-        """Return the rows of a leaf. Their keys have to be after `previous`."""
+        """Return the rows of a leaf, checking that their keys sort after `previous`."""
         page = self._data[leaf.offset : leaf.end]
         rows: list[Row] = []
         position = HEADER_BYTES
@@ -345,9 +346,9 @@ class BoltFile:
 
 
 class _VisitedPages:
-    """The pages that have been read.
+    """The set of pages that have been read.
 
-    A second reference to a page is damage and could cause an endless loop.
+    A second reference to a page indicates corruption, and could cause an endless loop.
     """
 
     def __init__(self, high_water: int) -> None:
@@ -372,8 +373,8 @@ class _VisitedPages:
 def _choose_meta(data: bytes | mmap.mmap) -> Meta:
     """Return the newer valid meta page.
 
-    The second meta page follows the first one. If the first is damaged, the page size is unknown, so try all
-    sizes.
+    The offset of the second meta page is the page size. If the first is damaged, that size is unknown, so all
+    valid sizes are tried.
     """
     candidates = [decode_meta(data[:META_BYTES])]
     first = candidates[0]

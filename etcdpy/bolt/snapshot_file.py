@@ -1,6 +1,6 @@
 """Snapshot files as `etcdctl snapshot save` writes them: a bbolt database followed by its SHA-256 digest.
 
-The size of a database is a multiple of 512 bytes, so the remaining 32 bytes show that a file has a digest.
+A database's size is a multiple of 512 bytes, so a remainder of 32 bytes shows that a file has a digest.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ __all__ = [
 ]
 
 DIGEST_BYTES: Final = 32
-MISSING_DIGEST: Final = "snapshot missing hash but --skip-hash-check=false"  # the text of etcdutl
+MISSING_DIGEST: Final = "snapshot missing hash but --skip-hash-check=false"  # etcdutl's message
 _SECTOR_BYTES: Final = 512
 _BLOCK_BYTES: Final = 1 << 20
-# Sizes of record names in the bucket `key`: two numbers with a separator, plus a letter for tombstones.
+# Key sizes in the `key` bucket: a revision is two numbers and a separator, and a tombstone adds a letter.
 _REVISION_BYTES: Final = 17
 _TOMBSTONE_BYTES: Final = 18
 
@@ -61,7 +61,7 @@ class Status(NamedTuple):
 
 
 class KeySet(Protocol):
-    """Counts the keys that exist. A `set` does, but needs memory for each."""
+    """Counts distinct live keys. A `set` satisfies this protocol, but keeps every key in memory."""
 
     def add(self, key: bytes, /) -> None: ...
 
@@ -115,7 +115,7 @@ def check_digest(path: Path, on_read: Callable[[int], None] | None = None) -> in
 
 
 def _go_bytes(data: bytes) -> str:
-    """Format bytes as Go prints a slice, so that the message equals that of etcdutl."""
+    """Format bytes as Go prints a slice, so that the message matches etcdutl's."""
     return "[" + " ".join(str(byte) for byte in data) + "]"
 
 

@@ -1,16 +1,16 @@
-"""Writes bbolt files that etcd can open, as one stream of pages.
+"""Write bbolt files that etcd can open, as one stream of pages.
 
-The records are sorted, so each tree is built from its leaves to its root. They arrive in lists, whose full
-pages are encoded together; only the first key and the id of each page are kept, for the branch above. Memory
-use is one list, and one unfinished page for each level of the tree, independent of the size of the data.
+The records are sorted, so each tree is built bottom-up. Records arrive in lists, and the full pages of a list
+are encoded together. Only the first key and the id of each page are kept, for the parent branch. Memory use
+is therefore one list plus one unfinished page per tree level, regardless of the size of the data.
 
-The meta pages are at the beginning of the file, but their content is known only at the end. `write_file`
-seeks back and writes them last. A stream cannot seek, so `measure` first builds the layout without encoding
-pages, and `stream_pages` repeats the build and writes. Both have to read the same records, for example from
-one database transaction.
+The meta pages are at the start of the file, but their content is known only at the end. `write_file` seeks
+back and writes them last. A stream cannot seek, so `measure` first computes the layout without encoding any
+pages, and `stream_pages` then repeats the build and writes it. Both must read the same records, for example
+from one database transaction.
 
-Pages are filled to 90%, as bbolt does for sequential inserts, so that the first updates do not have to split
-them. No freelist is stored. As with etcd's own files, the reader then searches for free pages; here are none.
+Pages are filled to 90%, as bbolt does for sequential inserts, so that the first updates do not split them. As
+in etcd's own files, no freelist is stored; bbolt scans for free pages when it opens the file, and finds none.
 """
 
 from __future__ import annotations
@@ -54,10 +54,10 @@ Source = Callable[[], Iterable[Row]]
 Buckets = Mapping[bytes, Source]
 
 _TRANSACTION_ID: Final = 2  # the newer meta page is page 0, as in copies written by bbolt
-_PAGE_BYTES_MAX: Final = 1 << 16  # keeps the number of elements in a page far below the limit of 16 bits
-# A full branch is written without its newest child, which starts the next branch. Both need two children.
+_PAGE_BYTES_MAX: Final = 1 << 16  # keeps a page's element count far below the 16-bit limit
+# When a branch is full, its newest child moves to the next branch, so that each has at least two children.
 _SPLIT_CHILDREN_MIN: Final = 3
-# As in bbolt. Two large values waste less of their last page than each of them alone.
+# Minimum rows per leaf, as in bbolt. Two large values in one leaf waste less space than in two leaves.
 _LEAF_ROWS_MIN: Final = 2
 # The records of a `Source` are encoded in lists of about this size.
 _LIST_BYTES: Final = 1 << 16
@@ -127,10 +127,11 @@ def _build(builder: DatabaseBuilder, buckets: Buckets) -> Iterator[bytes]:
 
 
 class DatabaseBuilder:
-    """Builds a database in steps: one bucket after the other, in any order.
+    """Builds a database incrementally, one bucket at a time, with the buckets in any order.
 
-    Each step returns the pages that it has completed, which follow the meta pages in that order. The result
-    does not depend on how the records are divided into lists. Without `encode`, pages are only counted.
+    Each method returns the pages that it has completed, which go into the file in that order after the meta
+    pages. The result does not depend on how the records are split into lists. With `encode=False`, pages are
+    only counted.
     """
 
     def __init__(self, page_bytes: int = PAGE_BYTES, *, encode: bool = True) -> None:
@@ -157,20 +158,20 @@ class DatabaseBuilder:
         return self._pages.take()
 
     def end_bucket(self, name: bytes) -> bytes:
-        """End the current bucket, which gets this name, and begin the next one."""
+        """Finish the current bucket under the given name, and start the next one."""
         self._buckets.append((name, self._tree.finish_bucket()))
         self._tree = _Tree(self._pages, 0)
         return self._pages.take()
 
     def fork(self, *, encode: bool) -> DatabaseBuilder:
-        """Return a builder that continues after the buckets so far. Call it between two buckets."""
+        """Return a new builder that continues after the finished buckets. Call this between buckets."""
         other = DatabaseBuilder(self._pages.page_bytes, encode=encode)
         other._pages.next_id = self._pages.next_id
         other._buckets = list(self._buckets)
         return other
 
     def finish(self) -> bytes:
-        """End the database after its last bucket."""
+        """Finish the database by writing the root bucket."""
         root = _Tree(self._pages, BUCKET_FLAG)
         root.add(sorted(self._buckets))
         self._root = root.finish()
@@ -250,7 +251,7 @@ class _Tree:
         return self._levels[height].children[0][1]
 
     def _write_leaves(self, rows: list[Row], offsets: list[int], cuts: list[int]) -> None:
-        """Write a leaf for the rows between each two cuts."""
+        """Write one leaf for the rows between each pair of consecutive `cuts`."""
         pages = self._pages
         table, parts = _encode_elements(self._flags, rows, offsets, cuts) if pages.encode else (b"", [])
         start = 0
@@ -305,7 +306,7 @@ class _Level:
 
 
 def _offsets(rows: list[Row]) -> list[int]:
-    """Return the bytes that the first 0, 1, 2, ... rows take in leaves."""
+    """Return the cumulative leaf size in bytes of the first 0, 1, 2, ... rows."""
     offsets, size = [0], 0
     for key, value in rows:
         size += ELEMENT_BYTES + len(key) + len(value)
@@ -316,9 +317,9 @@ def _offsets(rows: list[Row]) -> list[int]:
 def _encode_elements(
     flags: int, rows: list[Row], offsets: list[int], cuts: list[int]
 ) -> tuple[bytes, list[bytes]]:
-    """Return the elements of the rows up to the last cut, and the keys and values in turns.
+    """Return the leaf element table for the rows up to the last cut, and a flat list of keys and values.
 
-    The work for each row is done by built-in functions, which is several times faster than a loop.
+    Built-in functions do the per-row work, which is several times faster than a Python loop.
     """
     parts = list(chain.from_iterable(rows))
     keys, count = parts[::2], cuts[-1]

@@ -1,4 +1,4 @@
-"""The cluster: its members, their URLs and ids, its version, and the changes of these."""
+"""Cluster membership: members, their URLs and ids, the cluster version, and changes to them."""
 
 from etcdpy.cluster.ids import cluster_id, format_id, member_id, parse_id
 from etcdpy.cluster.member import MalformedMember, Member

@@ -1,8 +1,8 @@
-"""Derives the members and ids of a cluster from given flags or a given member list. Sends no requests.
+"""Derive a cluster's members and ids from flags or from a member list. This module sends no requests.
 
-The members of a new cluster need no communication to agree: all of them derive the same members, ids and
-first log entries from the same `--initial-cluster`. A joining member gets the list of members from a running
-one (`peer.initial_cluster`) and checks that its flags describe the same cluster and contain itself.
+The members of a new cluster agree without communicating: they all derive the same members, ids and first log
+entries from the same `--initial-cluster`. A joining member fetches the member list from a running member
+(`peer.initial_cluster`), and checks that its own flags describe the same cluster, including itself.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ if TYPE_CHECKING:
 
 
 class BootstrapError(Exception):
-    """The flags do not allow to create or join a cluster; the text is etcd's."""
+    """The flags are not valid for creating or joining a cluster. The messages match etcd's."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """The cluster of a member without data: its id, its members sorted by id, and the local member."""
+    """The cluster that a new member starts in: its id, its members sorted by id, and the local member."""
 
     id: int
     members: tuple[Member, ...]
@@ -57,7 +57,7 @@ def join_cluster(
     running: Iterable[Member],
     resolve: Resolve | None = None,
 ) -> Cluster:
-    """Return the running cluster with its own member ids and the names of `--initial-cluster`.
+    """Return the running cluster, with its member ids and the member names from `--initial-cluster`.
 
     Raises:
         BootstrapError: the flag does not list exactly the running members.
@@ -83,7 +83,7 @@ def join_cluster(
 def find_match(
     member: Member, listed: Sequence[tuple[str, Sequence[str]]], resolve: Resolve | None
 ) -> tuple[tuple[str, Sequence[str]] | None, str | None]:
-    """Return the listed name and URLs that match a member, or None and why the last ones differ."""
+    """Return (the matching name and URLs in `listed`, None), or (None, the last reason for a mismatch)."""
     reason: str | None = None
     for item in listed:
         reason = url_difference(member.peer_urls, item[1], resolve)
@@ -113,10 +113,10 @@ def check_advertised_urls(
     local_name: str,
     resolve: Resolve | None = None,
 ) -> None:
-    """Check that `--initial-cluster` contains the URLs which this member advertises.
+    """Check that `--initial-cluster` lists exactly the peer URLs that this member advertises.
 
     Raises:
-        BootstrapError: it contains others.
+        BootstrapError: the URLs differ.
     """
     listed = sorted(urls_by_name[local_name])
     advertised = sorted(advertised)
@@ -140,16 +140,16 @@ def check_advertised_urls(
 
 
 def check_not_bootstrapped(local: Member, running: Iterable[Member]) -> None:
-    """Check that the others do not know the local member as started: then it would have lost its data."""
+    """Raise if the peers list the local member as already started, which means that it lost its data."""
     for member in running:
         if member.id == local.id and member.client_urls:
             raise BootstrapError(f"member {format_id(local.id)} has already been bootstrapped")
 
 
 def initial_conf_changes(members: Iterable[Member]) -> list[ConfChange]:
-    """Return the changes that add the members. Each member of a new cluster writes them as its first entries.
+    """Return the configuration changes that add the initial members of a new cluster.
 
-    They are the entries 1 to n of term 1, in the order of the member ids.
+    Every member writes them as log entries 1 to n of term 1, in member id order.
     """
     return [
         ConfChange(ConfChangeType.ADD_NODE, member.id, encode_context(ChangeContext(member)))

@@ -1,6 +1,6 @@
-"""The report with which members that have `--join` agree to found a cluster: GET /etcdpy/founding.
+"""The report (GET /etcdpy/founding) that members started with `--join` exchange to bootstrap a cluster.
 
-etcd and earlier releases answer this path with 404. They then count as members with a history.
+etcd and earlier etcdpy releases answer this path with 404, and are then assumed to have existing data.
 """
 
 from __future__ import annotations
@@ -15,25 +15,25 @@ FOUNDING_PATH = "/etcdpy/founding"
 
 
 class Stage(StrEnum):
-    """How far a member has come."""
+    """How far a member has progressed in bootstrapping a cluster."""
 
     EMPTY = "empty"
-    """It has no data and waits."""
+    """The member has no data and is waiting."""
     FOUNDED = "founded"
-    """Its log contains only the initial members. It has not voted, and has stored nothing from a leader."""
+    """The member's log has only the initial membership. It has not voted or stored a leader's entries."""
     HISTORY = "history"
-    """It has, or may have, anything else."""
+    """The member has, or may have, data beyond the initial membership."""
 
 
 @dataclass(frozen=True, slots=True)
 class FoundingReport:
-    """What a member reports about itself.
+    """A member's bootstrap status, as reported to its peers.
 
     Attributes:
-        cluster_id, member_id: for an empty member those that it would found with, 0 if it founds nothing.
-        client_urls: those that it advertises and those that it listens on.
-        process: a random text, by which an empty member recognises its own response.
-        was_called: whether a member of an earlier cluster has called this empty member.
+        cluster_id, member_id: for an empty member, the ids it would bootstrap with, or 0 if it will not.
+        client_urls: the client URLs that the member advertises and listens on.
+        process: a random string that lets an empty member recognise its own response.
+        was_called: whether a member of an earlier cluster has contacted this empty member.
     """
 
     stage: Stage
@@ -48,7 +48,7 @@ class FoundingReport:
 
     @classmethod
     def from_response(cls, status: int, body: bytes) -> FoundingReport:
-        """Return the report in a response. Any other response counts as that of a member with a history."""
+        """Parse a report from a response. Treat any invalid response as `Stage.HISTORY`."""
         try:
             fields = load_object(body if status == 200 else b"")
             return cls(

@@ -1,8 +1,8 @@
-"""Ids of members and clusters: hashes of their configuration.
+"""Member and cluster ids, which are hashes of their configuration.
 
-All members of a new cluster derive the same ids from `--initial-cluster` and the token. The hash of a member
-that is added later also contains the time of the request. So a machine can be removed and added again with
-another id; the id of a removed member cannot be used again.
+All members of a new cluster derive the same ids from `--initial-cluster` and the token. For a member that is
+added later, the hash also includes the time of the request. A machine that is removed and added again
+therefore gets a new id, which matters because the id of a removed member cannot be reused.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def cluster_id(member_ids: Iterable[int]) -> int:
 
 
 def format_id(id_: int) -> str:
-    """Return an id as in paths, headers, bucket keys and logs: lower-case hex without leading zeros."""
+    """Format an id for paths, headers, bucket keys and logs: lower-case hex without leading zeros."""
     assert 0 <= id_ <= ID_MAX, f"id {id_} does not fit into 64 bits"
     return format(id_, "x")
 

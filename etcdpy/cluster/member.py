@@ -1,8 +1,8 @@
-"""A member of the cluster and its JSON form.
+"""A cluster member and its JSON form.
 
-The JSON is used in the backend, in the response of `GET /members`, and in the context of configuration
-changes. It has the same bytes as Go's encoder writes: a fixed order of the keys, no empty values, and `<`,
-`>` and `&` escaped.
+The JSON is used in the backend, in the response to `GET /members`, and in the context of configuration
+changes. It matches Go's encoder byte for byte: fixed key order, no empty values, and `<`, `>` and `&`
+escaped.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _GO_ESCAPES = str.maketrans(
 
 
 class MalformedMember(ValueError):
-    """JSON that does not describe members."""
+    """The JSON is not a valid member or member list."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +58,7 @@ def go_json(value: object) -> bytes:
 
 
 def member_fields(member: Member) -> dict[str, object]:
-    """Return the JSON fields in Go's order. Go writes null for the missing URLs in a promotion."""
+    """Return the JSON fields in Go's order. As in Go, missing peer URLs (in a promotion) become null."""
     fields: dict[str, object] = {
         "id": member.id,
         "peerURLs": list(member.peer_urls) if member.peer_urls else None,
@@ -86,7 +86,7 @@ def encode_members(members: Iterable[Member]) -> bytes:
 
 
 def decode_members(data: bytes) -> list[Member]:
-    """Decode the array of `GET /members`. Raises MalformedMember also for an empty one."""
+    """Decode the array of `GET /members`. Raises MalformedMember if it is invalid or empty."""
     array = load_json(data)
     if not isinstance(array, list) or not array:
         raise MalformedMember("not an array of members")

@@ -1,9 +1,9 @@
 """The replicated membership: members, removed ids, cluster version and downgrade.
 
-`check` is called when a configuration change is applied. Its result depends only on the replicated state, so
-all members refuse the same changes; raft treats a refused change as a no-op. Checks that need more than that,
-such as which members are connected, belong to the member that proposes the change. `can_add_voter` and
-similar functions serve these checks as far as the replicated state is sufficient.
+`check` runs when a configuration change is applied. Its result depends only on replicated state, so all
+members refuse the same changes, and Raft treats a refused change as a no-op. Checks that need local state,
+such as which members are connected, run on the member that proposes the change. `can_add_voter` and similar
+methods provide the part of those checks that needs only replicated state.
 
 Changes are written to the buckets `members`, `members_removed` and `cluster`, in the same backend batch as
 the entry that is being applied.
@@ -45,7 +45,7 @@ _FIRST_WITHOUT_3_5 = Version(3, 6)
 
 
 class MembershipError(Exception):
-    """A refused membership change; the text is etcd's."""
+    """A membership change was refused. The messages match etcd's."""
 
     text = ""
 
@@ -106,16 +106,16 @@ class BucketWriter(Protocol):
 
 
 class MembershipObserver(Protocol):
-    """Receives each change of the membership that an entry of the log has caused."""
+    """Is notified of each membership change that a log entry causes."""
 
     def configuration_changed(self, change: ConfChange) -> None:
-        """A configuration change has been applied."""
+        """Called after a configuration change has been applied."""
 
     def attributes_published(self, member_id: int) -> None:
-        """A member has published its name and client URLs."""
+        """Called after a member has published its name and client URLs."""
 
     def version_changed(self) -> None:
-        """The cluster version has been set."""
+        """Called after the cluster version has been set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +157,7 @@ class Membership:
 
     @property
     def may_include_3_5(self) -> bool:
-        """Whether members of etcd 3.5 can be in the cluster."""
+        """Whether the cluster may include members that run etcd 3.5."""
         return self.cluster_version is None or self.cluster_version < _FIRST_WITHOUT_3_5
 
     def get(self, member_id: int) -> Member | None:
@@ -248,10 +248,10 @@ class Membership:
     # Checks before a change is proposed (--strict-reconfig-check).
 
     def can_add_voter(self) -> bool:
-        """Return whether the started voters are still a quorum after a voter has been added."""
+        """Return whether the started voters would still form a quorum after adding a voter."""
         started = self._started_voters()
         if started == 1 and len(self.voters) == 1:
-            # Otherwise a single member could never be extended: afterwards the quorum is two of two.
+            # Special case: a one-member cluster could never grow, because the new quorum is two of two.
             return True
         return started >= quorum(len(self.voters) + 1)
 
@@ -261,7 +261,7 @@ class Membership:
         return sum(member.is_started for member in rest) >= quorum(len(rest))
 
     def can_promote(self) -> bool:
-        """Return whether the started voters and the learner, which counts as started, are a quorum."""
+        """Return whether the started voters plus a promoted learner would form a quorum."""
         return self._started_voters() + 1 >= quorum(len(self.voters) + 1)
 
     # The backend.
@@ -270,7 +270,7 @@ class Membership:
         """Load the membership from the backend."""
         try:
             pairs = [(parse_id(key.decode()), value) for key, value in self._buckets.items(Bucket.MEMBERS)]
-            # The id in the key is always right. Old versions stored values with little else than the id.
+            # Take the id from the key, which is always correct. Old versions stored incomplete values.
             self._members = {
                 member_id: replace(decode_member(value), id=member_id) for member_id, value in pairs
             }

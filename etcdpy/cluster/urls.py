@@ -1,9 +1,9 @@
-"""URLs of members: parsing with etcd's rules and error messages, `--initial-cluster`, and comparison.
+"""Member URLs: parsing with etcd's rules and error messages, `--initial-cluster`, and comparison.
 
-A URL consists of a scheme and an address: `http://host:port`, `unix:///path` or the TLS forms of these. The
-errors for common mistakes (no scheme, no port, a port that is not a number, a path) are those of Go's URL
-parser, which operators of etcd know. Lists of URLs are sorted, because member ids are derived from them. This
-module does not use DNS: functions that compare addresses take a resolver as an argument.
+A URL consists of a scheme and an address: `http://host:port`, `unix:///path`, or their TLS variants. The
+errors for common mistakes (no scheme, no port, a non-numeric port, a path) match those of Go's URL parser,
+which etcd operators are used to. URL lists are sorted, because member ids are derived from them. This module
+does not use DNS: functions that compare addresses take a resolver as an argument.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ SECURE_SCHEMES = ("https", "unixs")
 
 
 class BadUrl(ValueError):
-    """An invalid URL or list of URLs; the text is etcd's."""
+    """A URL or URL list is invalid. The messages match etcd's."""
 
 
 class Url(str):
@@ -83,7 +83,7 @@ class Url(str):
 
 
 def parse_urls(texts: Iterable[str]) -> tuple[Url, ...]:
-    """Parse and sort URLs. Duplicates are kept, as in etcd. Raises BadUrl, also for an empty list."""
+    """Parse and sort URLs, keeping duplicates as etcd does. Raises BadUrl if invalid or empty."""
     urls = sorted(map(Url.parse, texts))
     if not urls:
         raise BadUrl("no valid URLs given")
@@ -118,7 +118,7 @@ def is_scheme(text: str) -> bool:
 
 
 def check_authority(given: str, authority: str) -> None:
-    """Raise the errors of Go's parser about an invalid port or invalid characters in the host name."""
+    """Raise the same errors as Go's parser for an invalid port or invalid host name characters."""
     host = authority.rpartition("@")[2]
     if host.startswith("["):
         end = host.rfind("]")
@@ -129,7 +129,7 @@ def check_authority(given: str, authority: str) -> None:
         colon = host.find(":")
         tail = host[colon:] if colon >= 0 else ""
     if tail and not (tail[0] == ":" and (tail[1:] == "" or (tail[1:].isascii() and tail[1:].isdigit()))):
-        if given.count("@") > authority.count("@"):  # a password with a slash has ended the authority
+        if given.count("@") > authority.count("@"):  # a slash in a password cut the authority short
             tail = HIDDEN
         raise BadUrl(f'parse "{hide_in_setting(given)}": invalid port "{tail}" after host')
     for letter in host:
@@ -161,7 +161,7 @@ def split_host_port(address: str) -> tuple[str, str]:
 
 
 def check_bind_urls(urls: Iterable[Url]) -> None:
-    """Check that listeners have an IP address or `localhost`: another name could point to another machine."""
+    """Check that listen URLs use an IP address or `localhost`. Other names could resolve elsewhere."""
     for url in urls:
         if not url.is_unix and url.host != "localhost" and not is_ip(url.host):
             raise BadUrl(f"expected IP in URL for binding ({url})")
@@ -201,11 +201,11 @@ def format_initial_cluster(urls_by_name: Mapping[str, Sequence[str]]) -> str:
 def url_difference(
     left: Sequence[str], right: Sequence[str], resolve: Callable[[str], str] | None = None
 ) -> str | None:
-    """Return the reason why two lists have different addresses, None if the addresses are the same.
+    """Return why two URL lists differ, or None if they refer to the same addresses.
 
     Args:
-        resolve: replaces the host name of a URL, except `localhost`, by its IP address; raises OSError. It is
-            called only if the lists differ as text.
+        resolve: replaces a URL's host name (except `localhost`) with its IP address, or raises OSError. It is
+            called only if the lists differ as strings.
     """
     left, right = sorted(left), sorted(right)
     if len(left) != len(right):

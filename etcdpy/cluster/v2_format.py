@@ -1,10 +1,11 @@
-"""Membership in the format of etcd's v2 store, which raft snapshots and old log entries use.
+"""Membership in the format of etcd's v2 store, which Raft snapshots and old log entries use.
 
-Members of etcd 3.5 read the membership from the dump of the v2 store in a raft snapshot. They connect to
-every peer that the dump does not list as removed, so it has to contain all members, all removed ids and the
-cluster version. Logs can also contain two v2 requests: the attributes of a member, and the cluster version.
-The dump is a tree of nodes. Members are below `/0/members`, with one leaf of JSON text per group of
-attributes.
+etcd 3.5 members read the membership from the v2 store dump in a Raft snapshot. They connect to every peer
+that the dump does not list as removed, so it must contain all members, all removed ids and the cluster
+version. Logs can also contain two kinds of v2 request, which set a member's attributes and the cluster
+version.
+
+The dump is a tree of nodes. Members are under `/0/members`, with one JSON leaf per group of attributes.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ RAFT_ATTRIBUTES, ATTRIBUTES = "raftAttributes", "attributes"
 
 
 class MalformedStore(ValueError):
-    """A dump or request of the v2 store that does not describe membership."""
+    """A v2 store dump or request is not valid membership data."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +46,7 @@ class ClusterState:
 
 @dataclass(frozen=True, slots=True)
 class PublishedAttributes:
-    """The v2 request with which a member of etcd 3.5 or older publishes its name and client URLs."""
+    """The v2 request that a member on etcd 3.5 or older uses to publish its name and client URLs."""
 
     member_id: int
     name: str
@@ -53,7 +54,7 @@ class PublishedAttributes:
 
 
 def dump_store(state: ClusterState) -> bytes:
-    """Return the dump for a raft snapshot: the membership, and no keys of clients."""
+    """Return the v2 store dump for a Raft snapshot, with the membership but no client keys."""
     return store_json(state, {"1": go_json(_directory("/1", {}))})
 
 
@@ -121,7 +122,7 @@ def decode_request(method: str, path: str, value: str) -> PublishedAttributes | 
 
 
 def encode_attributes_request(published: PublishedAttributes) -> tuple[str, str, str]:
-    """Return method, path and value of the request that members of etcd 3.4 need to read the attributes."""
+    """Return (method, path, value) of the v2 request that publishes attributes to etcd 3.4 members."""
     fields: dict[str, object] = {}
     if published.name:
         fields["name"] = published.name

@@ -22,7 +22,7 @@ _FORM = re.compile(
 
 
 class BadVersion(ValueError):
-    """Text that is not a semantic version."""
+    """The string is not a semantic version."""
 
 
 @total_ordering
@@ -51,7 +51,7 @@ class Version:
         return self._order() < other._order()
 
     def _order(self) -> tuple[int, int, int, bool, list[tuple[bool, int, str]]]:
-        # Numeric parts sort by value and before others: section 11 of Semantic Versioning.
+        # Numeric identifiers sort by value and before alphanumeric ones (Semantic Versioning, section 11).
         parts = [
             (not part.isdigit(), int(part) if part.isdigit() else 0, part) for part in self.pre.split(".")
         ]
@@ -59,17 +59,17 @@ class Version:
 
     @property
     def without_patch(self) -> Version:
-        """`major.minor.0`, the form of cluster versions."""
+        """The version as `major.minor.0`, which is the form of cluster versions."""
         return Version(self.major, self.minor)
 
     @property
     def previous_minor(self) -> Version | None:
-        """The only version to which a downgrade is possible; None for a `.0`."""
+        """The previous minor version, which is the only valid downgrade target. None if minor is 0."""
         return Version(self.major, self.minor - 1) if self.minor else None
 
     @property
     def short(self) -> str:
-        """`major.minor` as text, the form in responses to clients."""
+        """The string `major.minor`, as used in responses to clients."""
         return f"{self.major}.{self.minor}"
 
 
@@ -78,7 +78,7 @@ MIN_CLUSTER_VERSION = Version(3, 0)
 
 
 def minimum_version(versions: Iterable[Version | None]) -> Version | None:
-    """Return the lowest version without patch, None if one of them is unknown."""
+    """Return the lowest version as `major.minor.0`, or None if any version is unknown."""
     lowest: Version | None = None
     for version in versions:
         if version is None:

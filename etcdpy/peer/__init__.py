@@ -1,6 +1,26 @@
-"""The peer port: raft messages and other requests between members, in etcd's rafthttp protocol.
+"""The peer port: Raft messages and other requests between members, in etcd's rafthttp protocol over HTTP/1.1.
 
-`transport` chooses the channel of an outgoing message. `remote_member` holds the streams and the pipeline to
-one other member. `listener` serves the requests of other members. `codec` converts between stream bytes and
-messages and uses no socket.
+The protocol matches etcd's, so etcd and etcdpy members can form one cluster. A Raft message takes one of
+three channels:
+
+    stream      a long-lived HTTP response, opened by the receiver; one for appends, one for the rest
+    pipeline    one POST per message, used while no stream is open
+    snapshot    one POST with the message followed by the whole database
+
+The port also serves the requests that followers forward to the leader (lease renewals, lease TTLs, learner
+promotions), version and hash checks, and the member list that a new member needs to start.
+
+Invariants:
+
+- Sending never blocks. If a queue is full, the message is dropped and Raft is told the peer is unreachable.
+- The transport never resends a Raft message, because a duplicated proposal would be applied twice. Forwarded
+  requests are retried, because repeating them is harmless.
+- Raft traffic with a different cluster id is refused. So is any request with a different history id, which
+  comes from an earlier cluster that had the same ids (see `server.history`).
+- Every incoming message is validated, and a snapshot's database is fsynced, before Raft sees it.
+- Statuses and error texts match etcd's exactly, because etcd members compare them.
+
+Read `port` first, which wires the parts together. `transport` and `remote_member` send messages and read
+streams, `listener` serves incoming requests, and `codec` has the stream formats. `calls` and
+`forwarded_calls` send the other requests, and `initial_cluster` finds the cluster at a member's first start.
 """

@@ -12,16 +12,17 @@ from etcdpy.server.history import NO_HISTORY
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-# In lower case, as `etcdpy.http1` passes the names of received fields.
+# Header names are in lower case, which is how `etcdpy.http1` delivers them.
 SERVER_FROM = "x-server-from"
 SERVER_VERSION = "x-server-version"
 MIN_VERSION = "x-min-cluster-version"
 CLUSTER_ID = "x-etcd-cluster-id"
 PEER_URLS = "x-peerurls"
 RAFT_TO = "x-raft-to"
-# Of a snapshot, in hexadecimal: `Database.records_page`. etcd and earlier releases ignore it.
+# Header of a snapshot request with `Database.records_page` in hexadecimal. etcd and earlier releases ignore
+# it.
 RECORDS_PAGE = "x-etcdpy-records-page"
-# In hexadecimal, in requests and responses of a member that has one (`server.history`).
+# Header with the sender's history id in hexadecimal, if it has one (see `server.history`).
 HISTORY_ID = "x-etcdpy-history-id"
 HISTORY_MISMATCH = "history ID mismatch"
 
@@ -29,7 +30,7 @@ HISTORY_MISMATCH = "history ID mismatch"
 _VERSION_DEFAULT = "2.0.0"
 _VERSION = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:[-+].*)?$")
 
-# The first release that has both kinds of stream.
+# The first etcd release that supports both kinds of stream.
 OLDEST_STREAM_VERSION = (2, 1)
 
 
@@ -77,7 +78,7 @@ def identity_headers(cluster_id: int, history_id: int) -> dict[str, str]:
 
 
 def history_of(headers: Mapping[str, str], cluster_id: int) -> int:
-    """Return the history id in a request or response. That of a cluster with another id does not count."""
+    """Return the history id in the headers, or `NO_HISTORY` if it is absent or the cluster id differs."""
     if HISTORY_ID not in headers or parse_id(headers.get(CLUSTER_ID, "")) != cluster_id:
         return NO_HISTORY
     return parse_id(headers[HISTORY_ID]) or NO_HISTORY

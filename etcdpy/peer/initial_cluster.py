@@ -1,10 +1,9 @@
-"""Looks up the cluster of a member without data, in DNS, the discovery service and other members.
+"""Find the cluster of a member that has no data yet, using DNS, the discovery service and other members.
 
-A member of a new cluster derives the cluster from its flags. It also requests the list of members from the
-others. If that list contains it as a started member, it has lost its data and must not start as a new one.
-
-A member that joins an existing cluster requests the list of members, compares it with its flags (in
-`cluster.bootstrap`), and checks that its release is compatible (peer protocol reference, section 14).
+A member of a new cluster derives the cluster from its flags, and also fetches the member list from its peers.
+If that list shows it as already started, it has lost its data and must not start as a new member. A member
+that joins an existing cluster fetches the member list, compares it with its flags (in `cluster.bootstrap`),
+and checks that its release is compatible with the cluster version.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ if TYPE_CHECKING:
 
 NEW_CLUSTER_TIMEOUT_S = 1.0
 JOIN_TIMEOUT_S = 10.0
-# Host names may become known to DNS only after their machines have started.
+# How long to retry DNS lookups, because a host name may resolve only after its machine has started.
 RESOLVE_TIMEOUT_S = 30.0
 RESOLVE_RETRY_S = 1.0
 
@@ -73,7 +72,7 @@ async def find_cluster(
     """
     if config.discovery_srv:
         found = await find_by_srv(config, log, srv or DnsResolver())
-        # The first log entries are derived from the setting, as if the flag had been given.
+        # Store the result as if --initial-cluster had been given: the first log entries derive from it.
         config.initial_cluster = format_initial_cluster(found)
         if tls is not None and not config.peer_trusted_ca_file:
             tls.set_server_name(config.discovery_srv)
@@ -135,10 +134,10 @@ async def _join(config: Config, client: HttpClient, urls: dict[str, list[str]], 
 
 
 async def is_version_reported(client: HttpClient, others: Sequence[Member], log: Logger) -> bool:
-    """Return whether one of these members reports the cluster version.
+    """Return whether any of `others` reports the cluster version.
 
     Raises:
-        BootstrapError: we do not support that version.
+        BootstrapError: the reported version is not supported.
     """
     local = Version.parse(ETCD_VERSION).without_patch
     lowest = MIN_CLUSTER_VERSION
@@ -180,7 +179,7 @@ async def fetch_members(client: HttpClient, urls: Iterable[str], timeout_s: floa
 
 
 async def _get(client: HttpClient, url: str, path: str, timeout_s: float) -> tuple[int | None, bytes] | None:
-    """Return the cluster id (None if it is missing) and the body of a response, None without a response."""
+    """Return the cluster id (None if absent) and body of a 200 response, or None on any failure."""
     try:
         answer = await client.request("GET", url, path, seconds=timeout_s)
     except OSError:
@@ -189,10 +188,10 @@ async def _get(client: HttpClient, url: str, path: str, timeout_s: float) -> tup
 
 
 def resolve_url(text: str) -> str:
-    """Replace the host name of a URL by its IP address. Blocks, and repeats failed lookups for a while.
+    """Replace the host name in a URL with its IP address. Blocks, and retries failed lookups.
 
     Raises:
-        OSError: the name is still unknown after the timeout.
+        OSError: the name still does not resolve after the timeout.
     """
     url = Url.parse(text)
     if url.is_unix or url.host == "localhost":
@@ -201,7 +200,7 @@ def resolve_url(text: str) -> str:
     while True:
         try:
             found = socket.getaddrinfo(url.host, url.port, proto=socket.IPPROTO_TCP)
-        except UnicodeError as error:  # an empty or too long label
+        except UnicodeError as error:  # a DNS label is empty or too long
             raise OSError(f"lookup {url.host}: {error}") from error
         except OSError:
             if time.monotonic() >= deadline:

@@ -1,6 +1,6 @@
-"""Encodes the requests that a follower forwards to the leader, and parses the responses; no I/O.
+"""Encode the requests that a follower forwards to the leader, and parse the responses. No I/O.
 
-`peer.forwarded_calls` queues and repeats them. `peer.calls` sends them over HTTP.
+`peer.forwarded_calls` queues and retries the requests, and `peer.calls` sends them over HTTP.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class LeaderRequests:
             response.ClearField("header")
             return Result(response, revision=revision)
 
-        # Without the client's unknown fields, which leaders of etcd 3.5 and 3.6 may refuse.
+        # Drop the client's unknown fields, which an etcd 3.5 or 3.6 leader may reject.
         known = pb.LeaseTimeToLiveRequest(ID=request.ID, keys=request.keys)
         data = LeaseInternalRequest(LeaseTimeToLiveRequest=known).SerializeToString()
         self._forwarded.send(Post(TIME_TO_LIVE, data), parse, done)
@@ -65,7 +65,7 @@ class LeaderRequests:
     def promote(self, member_id: int, token: str, done: Done) -> None:
         """Forward a MemberPromote request.
 
-        If the leader refuses for a reason other than those below, the call times out; etcd does the same.
+        If the leader refuses with a status other than 404 or 412, the request times out, as it does in etcd.
         """
 
         def parse(status: int, body: bytes) -> Result | None:
@@ -92,7 +92,7 @@ class LeaderRequests:
 
 
 def serve_request(leader: LeaderHandlers, request: Post, done: Callable[[int, bytes], None]) -> None:
-    """Pass a forwarded request to a member of this process. Call `done(status, body)`."""
+    """Serve a forwarded request with a leader in this process, and call `done(status, body)`."""
     if request.path == renewal_batches.PATH:
         leader.renew_leases(request.data, done)
     elif request.path == RENEW:

@@ -1,7 +1,8 @@
-"""Serves the requests of other members: one handler for each path of the peer port.
+"""Serve the requests of other members, with one handler for each path of the peer port.
 
-Statuses, texts and the order of the checks are exactly etcd's, because Go members compare response bodies.
-Only the check of the history id is added. It comes first, because a 410 would end the sender.
+The statuses, error texts and order of checks match etcd's exactly, because etcd members compare response
+bodies. The only addition is the history id check. It runs first, because a later check could return 410
+(removed member), which makes the sender exit.
 """
 
 from __future__ import annotations
@@ -131,7 +132,7 @@ class PeerListener:
     async def _pipeline(self, request: Request) -> Response | None:
         self._check_sender(request)
         body = await request.body.read(PIPELINE_BYTES_MAX)
-        self._check_history(request)  # we may have learned our id while the body arrived
+        self._check_history(request)  # our history id may have been set while reading the body
         try:
             message = raft_codec.decode_message(body)
         except MalformedMessage as error:
@@ -283,7 +284,7 @@ class PeerListener:
 async def _response_of(
     call: Callable[[Callable[[int, bytes], None]], None], content_type: str = "application/protobuf"
 ) -> Response:
-    """Call a function that takes a callback for status and body, and return the response."""
+    """Invoke `call` with a (status, body) callback, and return the result as a response."""
     completed: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
 
     def done(status: int, body: bytes) -> None:

@@ -1,4 +1,4 @@
-"""The interface of the local member for the peer port: `PeerApi`, and the transfer of snapshots."""
+"""The peer port's interface to the local member: `PeerApi` plus snapshot transfer."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from etcdpy.server.scheduler import Scheduler
     from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader, SnapshotSender
 
-# So many bytes of a snapshot hold fewer records than one step of the scheduler may read.
+# Snapshot bytes read per scheduler step. This many bytes hold fewer records than a step's row limit.
 STEP_BYTES = 32 * 1024
 
 
@@ -37,13 +37,13 @@ class Database(Protocol):
 
     @property
     def records_page(self) -> int:
-        """The page from which the records follow in order. The receiver converts them as they arrive."""
+        """The first page of the sorted records, so the receiver can convert them as they arrive."""
 
     async def read(self, size: int, /) -> bytes:
         """Return the next `size` bytes, fewer at the end. Raises OSError if the snapshot was aborted."""
 
     def close(self) -> None:
-        """Release the snapshot, before or after its end."""
+        """Release the snapshot, whether or not it was read to the end."""
 
 
 class LeaderHandlers(Protocol):
@@ -63,7 +63,7 @@ class LeaderHandlers(Protocol):
 
 
 class LocalMember(LeaderHandlers, Protocol):
-    """What the peer port requires of the local member. Callbacks receive an HTTP status and a body."""
+    """The local member as the peer port sees it. Callbacks receive an HTTP status and a body."""
 
     member_id: int
     cluster_id: int
@@ -105,15 +105,15 @@ class LocalMember(LeaderHandlers, Protocol):
     async def receive_snapshot(
         self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
     ) -> None:
-        """Write and fsync the database of a snapshot message, then pass the message to raft.
+        """Write and fsync the database of a snapshot message, then pass the message to Raft.
 
         Args:
-            records_page: that of the sender's `Database`; None if the sender has named none.
-            history_id: that of the sender.
+            records_page: the sender's `Database.records_page`, or None if it sent none.
+            history_id: the sender's history id.
 
         Raises:
             OSError: the database could not be stored.
-            Refused: this member has learned another history id during the transfer.
+            Refused: this member got a different history id during the transfer.
         """
 
     async def open_snapshot(self, message: Message) -> tuple[Message, Database]:
@@ -127,7 +127,7 @@ class LocalMember(LeaderHandlers, Protocol):
 
 
 class _ScheduledReader:
-    """Implements `Database`. Reading encodes records, so it is done in the turns of the scheduler."""
+    """Implements `Database`. Reads run as scheduler steps, because encoding records takes CPU time."""
 
     def __init__(self, reader: SnapshotReader, scheduler: Scheduler) -> None:
         self._reader = reader
@@ -156,7 +156,7 @@ class _ScheduledReader:
 
 
 class LocalMemberAdapter(PeerApi):
-    """Implements `LocalMember`: adds the transfer of snapshots, which needs coroutines, to `PeerApi`."""
+    """Implements `LocalMember` by extending `PeerApi` with the coroutines for snapshot transfer."""
 
     def __init__(
         self, member: Member, hashing: Hashing, sender: SnapshotSender, received: ReceivedDatabases

@@ -30,7 +30,7 @@ class SnapshotTransfers:
         self.durations_s = Histogram(_SNAPSHOT_BOUNDS)
 
     def finish(self, ok: bool, seconds: float) -> None:
-        """Count the end of a transfer that was under way."""
+        """Record the result of a finished transfer."""
         self.under_way -= 1
         if ok:
             self.succeeded += 1

@@ -1,8 +1,8 @@
-"""The peer port of one member: creates its listeners and its transport, and connects it to the other members.
+"""One member's peer port: creates the listeners and the transport, and connects to the other members.
 
-The transport follows the membership: a member is connected when the log adds it and disconnected when the log
-removes it. A joining member knows its peers before its own log contains them, from the response of one of
-them. It keeps these connections until a snapshot replaces the membership.
+The transport follows the membership: it connects to a member when the log adds it, and disconnects when the
+log removes it. A joining member learns its peers from a running member's response, before they appear in its
+own log. It keeps those connections until a snapshot replaces the membership.
 """
 
 from __future__ import annotations
@@ -32,14 +32,15 @@ PEERS_TIMEOUT_S = 5.0
 PEERS_POLL_INTERVAL_S = 0.05
 STREAMS_CLOSE_TIMEOUT_S = 0.1
 TICK_INTERVAL_S = 1.0
-# A client that stops in the middle of a TLS handshake occupies a file descriptor until then.
+# Limits how long a client that stalls during the TLS handshake can occupy a file descriptor.
 HANDSHAKE_TIMEOUT_S = 10.0
-# While the leader pauses, etcd followers open a connection for each renewal.
+# A large listen backlog, because etcd followers open one connection per lease renewal while the leader
+# stalls.
 BACKLOG = 4096
 
 
 class PeerPort:
-    """The listeners, the raft transport and the other calls between a member and its peers."""
+    """The listeners, the Raft transport and the HTTP client that connect a member to its peers."""
 
     def __init__(
         self, local_member: LocalMember, member: Member, log: Logger, tls: PeerTls | None = None
@@ -75,7 +76,7 @@ class PeerPort:
         config = self._member.config
         for url in urls:
             if not url.is_secure and (config.peer_cert_file or config.peer_client_cert_auth):
-                # Allowed, because the files may be meant for outgoing connections only.
+                # Only a warning, because the certificate may be intended for outgoing connections only.
                 self._log.warn(
                     "peer URL uses HTTP; peer certificate and client authentication are ignored", url=str(url)
                 )

@@ -1,4 +1,4 @@
-"""Probes another member every few seconds: measures the round-trip time and logs a warning while it fails."""
+"""Probe a peer every few seconds to measure the round-trip time, and log warnings while it is unhealthy."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ class Prober:
     """Probes one member.
 
     Args:
-        next_url: returns the URL to probe, None to skip this probe.
-        headers: those of each request.
+        next_url: returns the URL to probe, or None to skip this probe.
+        headers: the headers to send with each request.
         on_response: called with the headers of each response.
     """
 

@@ -1,10 +1,10 @@
 """The connections to one other member: outgoing and incoming streams, and the pipeline.
 
-Streams are opened by the receiver. We request two streams from the other member and read its messages from
-the responses. It requests the same from us, and `listener` attaches those responses here as writers. A
-message for which there is no stream goes through the pipeline, as a POST request of its own. Sending never
-waits: if a queue is full, the message is dropped and reported to raft. No message is sent twice, because a
-repeated proposal would be applied twice. Raft itself recovers from the loss of the other kinds.
+Streams are opened by the receiver. We request two streams from the peer and read its messages from the
+responses. The peer does the same, and `listener` attaches our responses here as writers. If no stream is
+open, a message goes through the *pipeline*, as a separate POST request. Sending never blocks: if a queue is
+full, the message is dropped and the failure is reported to Raft. No message is ever resent, because a
+duplicated proposal would be applied twice. Raft itself recovers from the loss of other message types.
 """
 
 from __future__ import annotations
@@ -40,26 +40,26 @@ if TYPE_CHECKING:
 MESSAGE_STREAM, APP_STREAM = "message", "msgapp"
 STREAM_KINDS = (MESSAGE_STREAM, APP_STREAM)
 
-# The defaults of --raft-read-timeout and --raft-write-timeout, which can only be raised.
+# The defaults, and also the minimums, of --raft-read-timeout and --raft-write-timeout.
 READ_TIMEOUT_S = WRITE_TIMEOUT_S = 5.0
 LINK_HEARTBEAT_S = READ_TIMEOUT_S / 3
 DIAL_PAUSE_S = 0.1
 PIPELINE_WORKERS = 4
 PIPELINE_MESSAGES_MAX = 64
-# Limit of unsent data for a peer that does not read. etcd's limit is 4096 messages of any size.
+# Maximum data buffered for a peer that is not reading. etcd's limit is 4096 messages of any size.
 STREAM_BUFFER_BYTES_MAX = 64 * 1024 * 1024
 SNAPSHOT_CHUNK_BYTES = 256 * 1024
 SNAPSHOT_CHUNK_TIMEOUT_S = 60.0
 # The receiver responds only after it has stored and perhaps converted the whole database.
 SNAPSHOT_RESPONSE_TIMEOUT_S = 3600.0
-# After a failed snapshot, the next one waits for this multiple of its duration, and twice as long each time.
-# Otherwise a member without room would keep the leader reading its whole database all the time.
+# Backoff after a failed snapshot: this multiple of its duration, doubling with each further failure.
+# Otherwise a follower with a full disk would keep the leader constantly reading its whole database.
 SNAPSHOT_PAUSE_RATIO = 4
 SNAPSHOT_PAUSE_S_MAX = 5.0
 
 
 class StreamWriter:
-    """Writes messages to a stream that the peer has opened: a chunked HTTP response without an end."""
+    """Writes messages to a stream that the peer has opened, which is an endless chunked HTTP response."""
 
     def __init__(
         self, transport: asyncio.Transport, encoder: MessageEncoder | AppEncoder, metrics: PeerMetrics
@@ -68,7 +68,7 @@ class StreamWriter:
         self._transport = transport
         self._encoder = encoder
         self._written = 0
-        # Number of bytes that the socket has taken, and when it last took any.
+        # Total bytes that the socket has accepted, and when it last accepted any.
         self._sent, self._sent_at = 0, asyncio.get_running_loop().time()
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -95,7 +95,7 @@ class StreamWriter:
         self._transport.write(chunk)
 
     def is_stuck(self, now: float, timeout_s: float) -> bool:
-        """Return whether the socket has taken none of the buffered data for longer than the timeout."""
+        """Return whether the socket has accepted no buffered data for longer than the timeout."""
         buffered = self._transport.get_write_buffer_size()
         sent = self._written - buffered
         if sent > self._sent or not buffered:
@@ -116,10 +116,10 @@ class StreamWriter:
 class RemoteMember:
     """Sends messages to one other member and reads the streams from it.
 
-    After a failure the next of the member's URLs is used, for streams, pipeline and snapshots alike.
+    After a failure, streams, pipeline and snapshots all switch to the member's next URL.
 
     Args:
-        opens_streams: False for a member that is not in our configuration yet; it is not connected to.
+        opens_streams: False for a member that is not in our configuration yet.
     """
 
     def __init__(
@@ -220,7 +220,7 @@ class RemoteMember:
             del self._writers[kind]
 
     def send_heartbeats(self, write_timeout_s: float = WRITE_TIMEOUT_S) -> None:
-        """Write a link heartbeat to each stream, and abort streams whose data is not being sent."""
+        """Write a link heartbeat to each stream, and abort streams whose writes have timed out."""
         if self.is_blocked:
             return
         now = self._loop.time()
@@ -326,7 +326,7 @@ class RemoteMember:
     # Receiving.
 
     def _start_readers(self) -> None:
-        """Open both streams. Those that are open are closed."""
+        """Open both incoming streams, closing any that are already open."""
         for task in self._reader_tasks:
             task.cancel()
         self._reader_tasks = [self._spawn(self._read_forever(kind)) for kind in STREAM_KINDS]
@@ -375,7 +375,7 @@ class RemoteMember:
         self._next_url(url)
 
     def _accept_stream(self, kind: str, headers: Mapping[str, str]) -> Callable[[bytes], None] | None:
-        """Return the callback for the bytes of a stream, None for a release too old or another history."""
+        """Return the data callback for a new stream, or None if the peer's version or history is wrong."""
         version = major_minor(headers.get(SERVER_VERSION, "2.0.0"))
         if version is None or version < OLDEST_STREAM_VERSION or not self._check_response(headers):
             return None
@@ -407,7 +407,7 @@ class RemoteMember:
         """Record the peer's history id. If it conflicts with ours, close all streams and return False."""
         history = self._local_member.history
         self._history_id = history_id
-        if self._reader_tasks:  # a member that is not in our configuration is not reported
+        if self._reader_tasks:  # report only members that are in our configuration
             history.report_peer(self.member_id, history_id)
         if not is_foreign(history.id, history_id):
             return True
@@ -420,7 +420,7 @@ class RemoteMember:
         return False
 
     def recheck_history(self) -> None:
-        """Compare the ids again after we have learned ours. The peer may have learned its own meanwhile."""
+        """Recheck the peer's history id once ours is known, and probe in case the peer's has changed."""
         if self.check_history(self._history_id) and self.active_since is not None:
             self._spawn(self._prober.probe())
 
@@ -430,7 +430,7 @@ class RemoteMember:
         return self.urls[self._url_index % len(self.urls)]
 
     def _next_url(self, failed: str) -> None:
-        # Several requests may fail at the same URL; only the first of them selects the next one.
+        # Several requests may fail on the same URL. Only the first failure advances to the next URL.
         if self._url() == failed:
             self._url_index += 1
 
@@ -446,16 +446,16 @@ class RemoteMember:
 
     @property
     def is_lost(self) -> bool:
-        """Whether the peer was connected before and no message can be sent to it now.
+        """Whether the peer was connected before but cannot be sent any message now.
 
-        A stream that it has opened carries our messages even if we cannot dial it.
+        A peer is not lost while a stream that it opened still works, even if we cannot dial it.
         """
         has_writer = not self.is_blocked and self._writer(MESSAGE_STREAM) is not None
         return self.was_active and self.active_since is None and not has_writer
 
     @property
     def is_gone(self) -> bool:
-        """Whether all URLs of the peer refuse connections and none is open, as when its process has ended."""
+        """Whether the peer's process seems to have exited: no open connection, and all URLs refuse."""
         return (
             self._refusing_urls.issuperset(self.urls)
             and not self._readers

@@ -15,14 +15,14 @@ if TYPE_CHECKING:
 
 
 class SnapshotUploads:
-    """Receives one upload of each sender at a time, and converts one of all at a time."""
+    """Receives snapshot uploads: at most one upload per sender, and one conversion at a time overall."""
 
     def __init__(self, received: ReceivedDatabases, extension: type[Extension]) -> None:
         self._received = received
         self._extension = extension
-        self._uploads: dict[int, asyncio.Task[object]] = {}  # by sender
+        self._uploads: dict[int, asyncio.Task[object]] = {}  # keyed by sender id
         self._lock = asyncio.Lock()
-        self._converting: set[IncomingFile] = set()  # also those that wait for the lock
+        self._converting: set[IncomingFile] = set()  # includes files that are waiting for the lock
 
     async def store(
         self, sender: int, head: Snapshot, database: AsyncIterator[bytes], records_page: int | None
@@ -41,14 +41,14 @@ class SnapshotUploads:
             file.end()
             for other in self._converting:
                 if not other.is_complete:
-                    other.close()  # its sender may be slow, and must not delay this one
-            # The thread continues if the sender disconnects now, so its task must keep the lock.
+                    other.close()  # do not let a slow, incomplete upload delay this complete one
+            # Shield the task: its thread keeps running if the sender disconnects, so it must keep the lock.
             await asyncio.shield(conversion or self._start_conversion(file, head))
         return file.size_bytes
 
     @contextmanager
     def _only_upload_of(self, sender: int) -> Iterator[None]:
-        """Cancel the previous upload of a sender."""
+        """Register the current task as the sender's only upload, cancelling any previous one."""
         task = asyncio.current_task()
         assert task is not None, "not called by a task"
         previous = self._uploads.get(sender)
@@ -69,7 +69,7 @@ class SnapshotUploads:
         def ended(task: asyncio.Task[None]) -> None:
             self._converting.remove(file)
             if not task.cancelled():
-                task.exception()  # otherwise asyncio logs it if the upload has failed first
+                task.exception()  # retrieve the exception, or asyncio logs it if the upload failed first
 
         self._converting.add(file)
         task = asyncio.create_task(convert())

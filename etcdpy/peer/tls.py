@@ -1,7 +1,7 @@
-"""TLS between members: accepts connections, and compares a caller's address with its certificate.
+"""TLS between members: accept connections, and check a client's address against its certificate.
 
-The contexts verify chains, revocation and allowed names in the handshake. The comparison of the address needs
-DNS. It runs later, before the first request of the connection is handled.
+The TLS contexts verify chains, revocation and allowed names during the handshake. The address check needs
+DNS, so it runs later, before the connection's first request is handled.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     ProtocolFactory = Callable[[], asyncio.BaseProtocol]
 
-# Limit for failed handshakes in the log, because any client can cause them.
+# Rate limit for logging failed handshakes, because any client can cause them.
 FAILURES_LOGGED_PER_S = 10
 REJECTED = "rejected connection on peer endpoint"
 
@@ -52,7 +52,7 @@ class Resolver:
 
 
 class _PeerObserver(LoggingObserver):
-    """Also logs failed handshakes, with this message and the other side's address."""
+    """A `LoggingObserver` that also logs failed handshakes, with `message` and the remote address."""
 
     def __init__(self, log: Logger, message: str) -> None:
         super().__init__(log, "peer TLS files")
@@ -69,7 +69,7 @@ class _PeerObserver(LoggingObserver):
 
 
 class _Acceptor(asyncio.Protocol):
-    """Takes the socket of a new connection from its transport before anything is read."""
+    """Detaches a new connection's socket from its transport before any data is read."""
 
     def __init__(self, take: Callable[[socket.socket, str], None]) -> None:
         self._take = take
@@ -78,7 +78,7 @@ class _Acceptor(asyncio.Protocol):
         try:
             self._take(transport.get_extra_info("socket").dup(), _address_of(transport))
         except OSError:
-            pass  # no file descriptor is left; the caller dials again
+            pass  # out of file descriptors; the peer will reconnect
         transport.abort()
 
 
@@ -110,9 +110,9 @@ class PeerTls:
         self.client_context.server_name = name
 
     def accepting(self, factory: ProtocolFactory, timeout_s: float) -> ProtocolFactory:
-        """Return the protocol factory of a listener that serves `factory` over TLS.
+        """Return a protocol factory for a listener that serves `factory` over TLS.
 
-        A listener with asyncio's `ssl` argument would hide the address of a caller that is refused.
+        asyncio's own `ssl` argument is not used because it hides the address of a rejected client.
         """
 
         def take(accepted: socket.socket, address: str) -> None:
@@ -131,11 +131,11 @@ class PeerTls:
                 factory, accepted, ssl=self.server_context, ssl_handshake_timeout=timeout_s
             )
         except OSError:
-            pass  # the context has logged a refusal, or the caller has left
+            pass  # the context has already logged the rejection, or the client disconnected
 
     async def cancel_handshakes(self) -> None:
-        """Close the accepted connections whose handshake has not ended."""
-        await asyncio.sleep(0)  # a task that has not started would leave its socket open
+        """Close the accepted connections that are still in their handshake."""
+        await asyncio.sleep(0)  # let new tasks start, or cancelling them would leak their sockets
         for task in self._handshakes:
             task.cancel()
         await asyncio.gather(*self._handshakes, return_exceptions=True)
@@ -166,14 +166,14 @@ class PeerTls:
         return f"{address} does not match the names of its certificate ({', '.join([*hosts, *addresses])})"
 
     async def _is_one_of(self, address: str, hosts: Sequence[str]) -> bool:
-        """Return whether a reverse or forward lookup connects the address with one of the names.
+        """Return whether a reverse or forward DNS lookup matches the address to one of `hosts`.
 
-        The lookups run at the same time: a shared certificate may also name a member whose lookup hangs.
+        The lookups run concurrently, because a shared certificate may also name a member whose lookup hangs.
         """
         if not hosts:
             return False
         wildcards = tuple(host[1:] for host in hosts if host.startswith("*."))
-        # etcd also accepts an address that is written as a host name, but only in its usual form.
+        # etcd also accepts an IP address that is listed as a DNS name, but only in canonical form.
         if address in hosts:
             return True
         names = list(filter(is_host_name, hosts))

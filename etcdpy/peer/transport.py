@@ -56,7 +56,7 @@ class PeerTransport:
         self._announce_history()
 
     def _announce_history(self) -> None:
-        """Add our history id to the headers, which all remotes share, and check the open streams again."""
+        """Add our history id to the headers that all peers share, and recheck the open streams."""
         self._headers.update(identity_headers(self._local_member.cluster_id, self._local_member.history.id))
         for remote in self._remotes.values():
             remote.recheck_history()
@@ -82,7 +82,7 @@ class PeerTransport:
         self._remotes[member_id] = self._create_remote(member_id, urls, opens_streams=True)
 
     def add_unconfigured(self, member_id: int, urls: Iterable[str]) -> None:
-        """Add a member that sends requests before it is in our configuration. Only the pipeline is used."""
+        """Add a member that contacts us before it is in our configuration. It gets no streams."""
         is_known = (
             member_id in self._remotes
             or member_id in self._unconfigured
@@ -111,7 +111,7 @@ class PeerTransport:
             self._stop_later(remote)
 
     def find(self, member_id: int) -> RemoteMember | None:
-        """Return a member of the configuration, None for any other."""
+        """Return the `RemoteMember` of a configured member, or None if there is none."""
         return self._remotes.get(member_id)
 
     def active_since(self, member_id: int) -> float | None:
@@ -156,7 +156,7 @@ class PeerTransport:
                 remote.send_heartbeats(self._write_timeout_s)
 
     def _stop_later(self, remote: RemoteMember) -> None:
-        # A member may be removed by one of its own reader tasks, and a task cannot wait for itself.
+        # Stop it in a new task, because the caller may be one of its reader tasks, which cannot await itself.
         task = asyncio.get_running_loop().create_task(remote.stop())
         self._stopping.add(task)
         task.add_done_callback(self._stopping.discard)

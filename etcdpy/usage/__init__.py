@@ -1,4 +1,4 @@
-"""What fills a database: sums by prefix, the report, and advice on what frees space.
+"""Database space usage: sizes by key prefix, the usage report, and advice on freeing space.
 
-A member fills the report from its store. For etcd, `etcdpyctl usage` fills it from range requests.
+An etcdpy member builds the report from its store. For etcd, `etcdpyctl usage` builds it from Range requests.
 """

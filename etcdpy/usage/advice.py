@@ -1,4 +1,4 @@
-"""Decides from a report what frees space, and lists what the report cannot tell."""
+"""Derive advice on freeing space from a usage report, and list the report's limitations."""
 
 from __future__ import annotations
 
@@ -15,27 +15,27 @@ if TYPE_CHECKING:
 GIB: Final = 1 << 30
 # etcd before 3.6 does not report its quota.
 QUOTA_BYTES_DEFAULT: Final = 2 * GIB
-# What the database needs for a record besides its data: the revision and an entry in the page.
+# Storage overhead per record: its revision and its entry in the page.
 RECORD_OVERHEAD_BYTES: Final = 33
-# From this share of the quota on, a database is short of space.
+# A database that uses this fraction of its quota is considered nearly full.
 FULL_SHARE: Final = 0.8
-# A step has to free this share of the database if it is short of space.
+# If the database is nearly full, a step is advised if it frees this fraction of the database.
 URGENT_SHARE: Final = 0.05
-# Otherwise it has to free this share, and this many bytes.
+# If space is not short, a step is advised only if it frees both this fraction and this many bytes.
 WORTHWHILE_SHARE: Final = 0.3
 WORTHWHILE_BYTES: Final = 1 << 20
-# The default of five seconds is too short for a large database.
+# The default command timeout of five seconds is too short for a large database.
 LONG_TIMEOUT: Final = "--command-timeout=1h"
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One thing to do.
+    """One recommended action.
 
     Attributes:
-        action: its name for programs.
-        arguments: those of `etcdpyctl`; none if it has no command for the step.
-        frees_bytes: an estimate, 0 if there is none.
+        action: a machine-readable name.
+        arguments: the `etcdpyctl` arguments that perform the step, or empty if there is no such command.
+        frees_bytes: the estimated space freed, or 0 if unknown.
     """
 
     action: str
@@ -45,7 +45,7 @@ class Step:
 
 
 def advise(report: UsageReport) -> list[Step]:
-    """Return the steps that help, in the order in which to take them."""
+    """Return the recommended steps, in the order in which they should be taken."""
     database = report.database
     alarms = [alarm.member_id for alarm in database.alarms if alarm.name == "NOSPACE"]
     quota = database.quota_bytes
@@ -81,7 +81,7 @@ def advise(report: UsageReport) -> list[Step]:
 
 
 def limitations(report: UsageReport) -> list[str]:
-    """Return what a reader has to know about the figures of a report."""
+    """Return caveats about the figures in a report."""
     database, notes = report.database, []
     if not report.has_history:
         notes.append(
@@ -108,7 +108,7 @@ def _history_bytes(report: UsageReport) -> int:
         return 0
     live_bytes = _live_bytes(report)
     if not report.has_history:
-        # The pages of current values are at least half full, so what exceeds twice their size is history.
+        # Pages with live values are at least half full, so anything beyond twice their size is history.
         is_known = _may_have_history(report) and not total.prefix
         return max(database.in_use_bytes - 2 * live_bytes, 0) if is_known else 0
     history_bytes = total.history_bytes + RECORD_OVERHEAD_BYTES * (total.versions - total.keys)
@@ -118,7 +118,7 @@ def _history_bytes(report: UsageReport) -> int:
 
 
 def _may_have_history(report: UsageReport) -> bool:
-    """Return whether a compaction is worth a try although the size of the history is unknown."""
+    """Return whether a compaction is worth trying even though the size of the history is unknown."""
     database, total = report.database, report.prefixes[0]
     if report.has_history or database.revision <= database.compact_revision:
         return False
@@ -135,7 +135,7 @@ def _compaction(report: UsageReport, history_bytes: int) -> Step:
 
 
 def _has_room_for_copy(database: DatabaseUsage, needed_bytes: int) -> bool:
-    """Return whether the new file of a defragmentation fits beside the old one, or that is unknown."""
+    """Return whether the volume has space for a defragmentation's copy. True if that is unknown."""
     copy_bytes = needed_bytes * max(database.file_bytes, database.size_bytes) // database.size_bytes
     return not database.HasField("volume_free_bytes") or database.volume_free_bytes >= copy_bytes
 
@@ -173,7 +173,7 @@ def _more_space(report: UsageReport, quota: int) -> Step:
 
 
 def _largest_prefix(report: UsageReport) -> PrefixUsage | None:
-    """Return the prefix with the most live bytes, among those that the report does not divide further."""
+    """Return the leaf prefix of the report that has the most live bytes."""
     rows = list(report.prefixes[1:])
     following = [row.depth for row in rows[1:]] + [0]
     leaves = [row for row, depth in zip(rows, following, strict=False) if depth <= row.depth]

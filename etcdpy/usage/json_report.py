@@ -1,4 +1,7 @@
-"""A report with its advice as JSON, for `etcdpyctl usage -w json` and the console. Unknown is null."""
+"""A usage report and its advice as JSON, for `etcdpyctl usage -w json` and the console.
+
+Unknown values are null.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def report_json(report: UsageReport, program: Sequence[str]) -> dict[str, object]:
-    """Convert a report. `program` is the start of the advised commands: its name and connection flags."""
+    """Convert a report to JSON. `program` (name and connection flags) prefixes each advised command."""
     total, *prefixes = [_prefix_json(row, report.has_history) for row in report.prefixes]
     return {
         "database": _database_json(report.database),

@@ -1,4 +1,4 @@
-"""Keys as text that is safe to show."""
+"""Convert keys to text that is safe to display."""
 
 from __future__ import annotations
 

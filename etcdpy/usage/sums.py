@@ -1,7 +1,7 @@
-"""Adds up the sizes of keys by prefix, and keeps the largest prefixes and keys.
+"""Sum the sizes of keys by prefix, and keep the largest prefixes and keys.
 
-Keys arrive in order, so the keys of a prefix are neighbours, and its sums are complete when the first other
-key arrives. The sums are exact, and memory depends on the request only.
+Keys arrive in order, so the keys under a prefix are adjacent, and its sums are complete when the first key
+outside it arrives. The sums are exact, and memory use depends only on the request's limits.
 """
 
 from heapq import heappush, heapreplace
@@ -9,7 +9,8 @@ from typing import Final
 
 from etcdpy.proto.usage_pb2 import KeyUsage, PrefixUsage, UsageReport, UsageRequest
 
-# These limits keep a report below 4 MiB. Longer keys are cut, and not divided into levels beyond this length.
+# These limits keep a report below 4 MiB. Longer keys are truncated, and not split into prefixes past that
+# point.
 NAME_BYTES_MAX: Final = 1024
 ROWS_MAX: Final = 1000
 DEPTH_MAX: Final = 64
@@ -51,7 +52,7 @@ class _Level:
 
 
 class _Best:
-    """The rows with the highest scores, serialized. If both scores are equal, the earlier row wins."""
+    """Keeps the serialized rows with the highest scores. On a tie in both scores, the earlier row wins."""
 
     def __init__(self, rows_max: int) -> None:
         self._rows_max = rows_max
@@ -68,7 +69,7 @@ class _Best:
         return score > worst[0] or (score == worst[0] and second_score > worst[1])
 
     def add(self, score: int, second_score: int, row: bytes) -> None:
-        """Add a row that is accepted."""
+        """Add a row for which `accepts` returned True."""
         self._added += 1
         item = (score, second_score, -self._added, row)
         if len(self._heap) < self._rows_max:
@@ -82,16 +83,16 @@ class _Best:
 
 
 class UsageSums:
-    """The sums for one valid request.
+    """Accumulates the usage sums for one validated request.
 
     Attributes:
-        scanned_keys: the number of added keys, also deleted ones.
+        scanned_keys: the number of keys added, including deleted keys.
     """
 
     def __init__(self, request: UsageRequest) -> None:
         self._separator: bytes = request.separator
         self._depth: int = request.depth
-        # The prefixes of the last key. Each has the sums without those of the next one.
+        # Stack of the last key's prefixes. A prefix's sums exclude those of its open child until that closes.
         self._open = [_Level(request.prefix)]
         self._prefixes = _Best(request.prefixes_max)
         self._largest = _Best(request.keys_max)
@@ -99,7 +100,7 @@ class UsageSums:
         self.scanned_keys = 0
 
     def add(self, key: bytes, live_bytes: int, history_bytes: int, versions: int, writes: int) -> None:
-        """Add the next key, which has the prefix of the request. The arguments are those of `KeyUsage`."""
+        """Add the next key, which must be under the requested prefix. The arguments are `KeyUsage` fields."""
         self.scanned_keys += 1
         level = self._enter(key)
         if live_bytes:
@@ -135,7 +136,7 @@ class UsageSums:
         )
 
     def _enter(self, key: bytes) -> _Level:
-        """Close the prefixes that a key does not have, open its own, and return the longest one."""
+        """Update the stack of open prefixes to match `key`, and return the longest one."""
         while not key.startswith(self._open[-1].prefix):
             self._close()
         level = self._open[-1]
@@ -162,7 +163,7 @@ class UsageSums:
 
 
 def _in_tree_order(rows: list[PrefixUsage]) -> list[PrefixUsage]:
-    """Put each prefix before those below it. Prefixes with the same parent keep their order."""
+    """Sort prefixes so that each parent precedes its children. Siblings keep their order."""
     path: list[int] = []
     paths: list[list[int]] = []
     for _, rank in sorted([(row.prefix, rank) for rank, row in enumerate(rows)]):

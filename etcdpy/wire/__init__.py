@@ -1,1 +1,1 @@
-"""Protobuf's wire format and big-endian integers, for what is encoded and decoded without message objects."""
+"""Helpers for protobuf's wire format and big-endian integers, for code that avoids message objects."""

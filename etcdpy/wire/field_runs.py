@@ -1,4 +1,4 @@
-"""Divides a large serialized message into parts that can be parsed one by one."""
+"""Split a large serialized message into parts that can be parsed separately."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -10,10 +10,10 @@ _LENGTH_DELIMITED: Final = 2
 
 
 class FieldRun:
-    """Neighbouring fields with one number, from `start` to `end`. Parsed alone, they are a message too.
+    """Consecutive fields with the same number, from `start` to `end`. They parse as a message on their own.
 
     Attributes:
-        content: where the content of the first field starts, after its tag and length.
+        content: the offset of the first field's content, after its tag and length.
         count: the number of fields.
     """
 
@@ -26,7 +26,7 @@ class FieldRun:
 
 
 def field_runs(data: bytes, start: int, end: int, bytes_max: int) -> Iterator[FieldRun]:
-    """Yield the runs of a response that this server has made. Only a single field exceeds `bytes_max`."""
+    """Split one of our own responses into runs of at most `bytes_max`. Only a single field may exceed it."""
     run: FieldRun | None = None
     while start < end:
         tag, content = decode_varint(data, start)

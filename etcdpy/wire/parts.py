@@ -1,8 +1,8 @@
-"""Messages that are kept as lists of parts, so that their bytes are not copied."""
+"""Helpers for messages that are kept as lists of byte strings, to avoid copying them."""
 
 
 def total_size(parts: list[bytes]) -> int:
-    """Return `sum(map(len, parts))`. Compiled, the loop takes a tenth of the instructions."""
+    """Return `sum(map(len, parts))`. When compiled, this loop takes a tenth as many instructions."""
     size = 0
     for part in parts:
         size += len(part)

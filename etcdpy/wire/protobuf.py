@@ -10,16 +10,16 @@ _PAIR: Final = 1 << _PAIR_BITS
 _PAIR_MASK: Final = _PAIR - 1
 _TWO_PAIRS: Final = _PAIR * _PAIR
 
-# One byte of a varint, by its 7 bits: the last one, and one that is followed by more. Joining them makes the
-# tables below in a quarter of the time, which counts at every start.
+# Varint bytes indexed by their 7 bits: final bytes, and bytes with the continuation bit. Building the tables
+# below from these is four times faster, which shortens startup.
 _LAST: Final = [bytes((bits,)) for bits in range(128)]
 _CONTINUED: Final = [bytes((bits | 128,)) for bits in range(128)]
 
-# The last one or two bytes of a varint, by their 14 bits.
+# The final one or two bytes of a varint, indexed by their 14 bits.
 _LAST_BYTES: Final = tuple(_LAST + [low + high for high in _LAST[1:] for low in _CONTINUED])
 
 CONTINUED_PAIRS: Final = tuple([low + high for high in _CONTINUED for low in _CONTINUED])
-"""Two bytes of a varint that has more, by their 14 bits."""
+"""Pairs of non-final varint bytes, indexed by their 14 bits."""
 
 
 def encode_varint(number: int) -> bytes:
@@ -40,7 +40,7 @@ def encode_varint(number: int) -> bytes:
 
 
 def decode_varint(data: bytes, offset: int) -> tuple[int, int]:
-    """Return the int64 at `offset` and the offset behind it. A uint64 of 2**63 or more comes out negative.
+    """Return the int64 at `offset` and the offset after it. A uint64 of 2**63 or more comes out negative.
 
     Raises:
         ValueError: the varint has more than 64 bits.
@@ -64,10 +64,10 @@ def decode_varint(data: bytes, offset: int) -> tuple[int, int]:
 
 
 def field_bounds(data: bytes, offset: int, end: int) -> tuple[int, int]:
-    """Return start and end of a field's content. Its length is encoded at `offset`.
+    """Return the start and end of a length-delimited field's content. Its length is at `offset`.
 
     Raises:
-        ValueError, IndexError: the field does not end before `end`.
+        ValueError, IndexError: the field extends past `end`.
     """
     size = data[offset]
     offset += 1
