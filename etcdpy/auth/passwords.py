@@ -32,7 +32,7 @@ def encode_password(password: str) -> bytes:
 
 def hash_password(password: bytes, cost: int) -> bytes:
     """Return the bcrypt hash of a password, with a random salt."""
-    import bcrypt  # imported here because most members have no users, and start faster without it
+    import bcrypt  # imported lazily to speed up startup, as most members have no users
 
     return bcrypt.hashpw(password, bcrypt.gensalt(cost, _REVISION))
 

@@ -73,7 +73,7 @@ class KeyRanges:
         return reached is not None
 
     def end_at(self, key: bytes) -> RangeEnd | None:
-        """Return the end of an interval of the union that contains the key, None if there is none."""
+        """Return the end of an interval of the union that contains the key, or None if there is none."""
         place = bisect_right(self._starts, key) - 1
         end = self._ends[place] if place >= 0 and (0, key) < self._ends[place] else None
         for shared in self._shared:

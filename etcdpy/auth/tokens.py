@@ -64,7 +64,7 @@ class Tokens(Protocol):
         """
 
     def identify(self, token: str, revision: int) -> AuthInfo | None:
-        """Return the user of a token at the current `revision`, None for an invalid token."""
+        """Return the user of a token at the current `revision`, or None for an invalid token."""
 
     def required_index(self, token: str) -> int:
         """Return the log index that has to be applied before `identify` can check the token, or 0."""

@@ -12,7 +12,7 @@ Invariants:
 - Each flush is atomic and includes the *consistent index*, the last Raft entry whose effects it contains.
   After a crash, the server reapplies exactly the entries after that index.
 - At most one batch is frozen at a time. It is dropped in the same step that renews the read transaction.
-- Only the event loop thread uses a `Backend`. Other threads read flushed data through a `Reader` (a *view*).
+- A `Backend` belongs to one thread. Other threads read flushed data through a `Reader` (a *view*).
 - A failed flush is final: nothing more is written. The exception is a full disk with `waits_for_room`, where
   the batch stays frozen until a retry succeeds.
 - Defragmentation copies into a new file and renames it, so a crash leaves one complete file.

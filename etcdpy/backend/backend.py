@@ -501,7 +501,7 @@ class Backend(Layers):
 
     @property
     def size_in_use_bytes(self) -> int:
-        """Size of the pages that contain data. The others are free for later writes."""
+        """Total size of the pages that contain data, excluding free pages."""
         if self._pages_in_use is None:
             self._pages_in_use = self._reader.pages_in_use()
         return self._pages_in_use * self.database.page_bytes
@@ -555,7 +555,7 @@ class Backend(Layers):
         self.quota_bytes, self.live_bytes = tally.peak_bytes, tally.live_bytes
 
     def _stored_number(self, key: bytes) -> int:
-        """Return a number in the META bucket, 0 if it is missing."""
+        """Return a number in the META bucket, or 0 if it is missing."""
         value = self._reader.get(Bucket.META, key)
         if value is not None and len(value) != 8:
             raise BackendCorrupt(f"meta/{key.decode()} has {len(value)} bytes instead of 8")

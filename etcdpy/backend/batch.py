@@ -171,7 +171,7 @@ class Batch:
             batch.shelved = sum([overlay.shelved for overlay in batch.overlays])
 
     def discard(self) -> None:
-        """Free a large batch without holding the interpreter lock for long. Nothing may read it any more."""
+        """Free a large batch without holding the interpreter lock for long. It must no longer be read."""
         for overlay in self.overlays:
             overlay.discard()
 

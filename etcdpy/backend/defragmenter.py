@@ -38,7 +38,7 @@ class Defragmenter:
         self._old_files = 0
         self._keep_free_bytes = KEEP_FREE_BYTES_MIN
         self._is_closed = False
-        remove_file(self._copy_path)  # left by a crash
+        remove_file(self._copy_path)  # a crash may have left an unfinished copy
 
     @property
     def is_busy(self) -> bool:

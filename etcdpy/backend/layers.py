@@ -76,7 +76,7 @@ class Layers:
             return
         low = 0
         for rows in self._reader.pieces(bucket, start, end, first_rows):
-            # Changed keys after the last row of this piece belong to a later one.
+            # Changed keys after the last row of this piece are merged into a later piece.
             high = bisect_right(changed, rows[-1][0], low)
             if high > low:
                 merged = self._merged(bucket, rows, changed[low:high])
@@ -121,7 +121,7 @@ class Layers:
         return self._reader.value_page(bucket, start, end, rows_max)
 
     def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:
-        """Return the last row of [start, end). For buckets without long keys."""
+        """Return the last row of [start, end). The bucket must have no long keys."""
         found: Row | None = None
         for row in self._reader.descend(bucket, start, end):
             value = self.get(bucket, row[0])

@@ -89,7 +89,7 @@ class Reader:
         """Iterate over the rows of [start, end) in lists of growing size.
 
         Args:
-            first_rows: the size of the first list. Without it, the lists are also limited in bytes.
+            first_rows: the size of the first list. If it is 0, the lists are also limited by size in bytes.
         """
         is_sized = not first_rows and self.overflow_bytes(bucket) > PIECE_BYTES_MAX
         with self._txn.cursor(self._dbs[bucket]) as cursor:
@@ -158,7 +158,7 @@ class Reader:
             yield from rows
 
     def descend(self, bucket: int, start: bytes, end: bytes) -> Iterator[Row]:
-        """Iterate over the rows of [start, end) in descending order. For buckets without long keys."""
+        """Iterate over the rows of [start, end) in reverse. The bucket must have no long keys."""
         assert max(len(start), len(end)) <= CHUNK, f"bounds of {len(start)} and {len(end)} bytes"
         with self._txn.cursor(self._dbs[bucket]) as cursor:
             found = cursor.prev() if cursor.set_range(end) else cursor.last()
@@ -167,7 +167,7 @@ class Reader:
                 found = cursor.prev()
 
     def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:
-        """Return the last row of [start, end). For buckets without long keys."""
+        """Return the last row of [start, end). The bucket must have no long keys."""
         return next(self.descend(bucket, start, end), None)
 
     def last(self, bucket: int) -> Row | None:

@@ -66,7 +66,8 @@ INLINE_ROOT: Final = 0
 
 _MAGIC: Final = 0xED0CDAED
 _VERSION: Final = 2
-# Magic, version, page size, flags, root page, root sequence, freelist page, high-water mark, transaction id.
+# Meta page: magic, version, page size, flags, root page, root sequence, freelist page, high-water mark,
+# transaction id.
 _META: Final = Struct("<IIIIQQQQQ")
 _CHECKSUM: Final = Struct("<Q")
 META_BYTES: Final = HEADER_BYTES + _META.size + _CHECKSUM.size

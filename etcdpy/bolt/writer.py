@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 __all__ = ["Buckets", "DatabaseBuilder", "DatabaseLayout", "Source", "measure", "stream_pages", "write_file"]
 
 Row = tuple[bytes, bytes]
-# Returns the sorted keys and values of a bucket. It may be called more than once.
+# A function that returns the sorted keys and values of a bucket. It may be called more than once.
 Source = Callable[[], Iterable[Row]]
 Buckets = Mapping[bytes, Source]
 
@@ -332,8 +332,8 @@ def _encode_elements(
             "delete the user or role with that name"
         )
     assert offsets[count] <= VALUE_BYTES_MAX, f"{offsets[count]} bytes at once"
-    # In the leaf [start, end), end - i elements and i - start records lie between element i and its key.
-    # The shift is the part of that distance which does not depend on i.
+    # Each element stores the distance to its key. In the leaf [start, end), that distance for element i spans
+    # end - i elements and i - start records. `shifts` holds the part that does not depend on i.
     shifts: list[int] = []
     start = 0
     for end in cuts[1:]:

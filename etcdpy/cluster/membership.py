@@ -177,7 +177,7 @@ class Membership:
         return ClusterState(dict(self._members), frozenset(self._removed), self.cluster_version)
 
     def conf_state(self) -> ConfState:
-        """Return the raft configuration of these members."""
+        """Return the Raft configuration of these members."""
         return ConfState([member.id for member in self.voters], [member.id for member in self.learners])
 
     def encode_members(self) -> bytes:
@@ -222,7 +222,7 @@ class Membership:
         return self._save(context.member)
 
     def publish_attributes(self, member_id: int, name: str, client_urls: Iterable[str]) -> bool:
-        """Store the name and client URLs that a member has published. Return False if it does not exist."""
+        """Store a member's published name and client URLs. Return False if the member is unknown."""
         member = self._members.get(member_id)
         if member is None:
             return False
@@ -240,7 +240,7 @@ class Membership:
         return self.cluster_version
 
     def set_downgrade(self, target: str | None) -> None:
-        """Start a downgrade to `target`, or end it with None."""
+        """Start a downgrade to `target`, or end the downgrade if `target` is None."""
         self.downgrade = None if target is None else Downgrade(Version.parse(target))
         fields = {"target-version": target or "", "enabled": target is not None}
         self._buckets.put(Bucket.CLUSTER, DOWNGRADE_KEY, go_json(fields))
@@ -256,7 +256,7 @@ class Membership:
         return started >= quorum(len(self.voters) + 1)
 
     def can_remove_voter(self, member_id: int) -> bool:
-        """Return whether the remaining voters that have started are a quorum. False for the last voter."""
+        """Return whether the started voters would still form a quorum after removing this voter."""
         rest = [member for member in self.voters if member.id != member_id]
         return sum(member.is_started for member in rest) >= quorum(len(rest))
 

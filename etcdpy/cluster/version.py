@@ -91,7 +91,7 @@ def minimum_version(versions: Iterable[Version | None]) -> Version | None:
 def decide_cluster_version(
     current: Version | None, minimum: Version | None, downgrade_to: Version | None = None
 ) -> Version | None:
-    """Return the cluster version that the leader has to propose, None if it should not change.
+    """Return the cluster version that the leader has to propose, or None if it should not change.
 
     Args:
         minimum: the `minimum_version` of all members.

@@ -13,7 +13,7 @@ from __future__ import annotations
 import heapq
 from typing import Final
 
-# Below this size a rebuild costs more than it saves.
+# Below this heap size, a rebuild costs more than it saves.
 REBUILD_ENTRIES_MIN: Final = 64
 REBUILD_ENTRIES_PER_CHANGE: Final = 4
 

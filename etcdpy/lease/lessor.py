@@ -128,7 +128,7 @@ class Lease:
 
     @property
     def has_expired(self) -> bool:
-        """Whether the primary has decided to revoke the lease, some time after `expires_at`."""
+        """Whether the primary has decided to revoke the lease. This happens after `expires_at`."""
         return self.expired_in == self._timing.promotion
 
     @property
@@ -225,7 +225,7 @@ class Lessor:
         return len(self._leases)
 
     def lookup(self, lease_id: int) -> Lease | None:
-        """Return the lease with this id, None if there is none."""
+        """Return the lease with this id, or None if there is none."""
         return self._leases.get(lease_id)
 
     def keys(self, lease_id: int) -> list[bytes]:

@@ -123,14 +123,14 @@ class CompactionHashes:
                 self.drop_digests(self._runs[0][0])
 
     def drop_digests(self, revision: int) -> None:
-        """Keep no digests of the compactions up to this revision."""
+        """Discard the digests of the compactions up to this revision, and stop collecting them."""
         self._dropped_revision = max(self._dropped_revision, revision)
         while self._runs and self._runs[0][0] <= revision:
             self._digests -= _weight(self._runs.popleft()[1])
 
     def digests_for(self, wanted: CompactionHash) -> Iterator[bytes]:
         """Return the digests that a hash covers in order, followed by any from later revisions."""
-        # If nothing survives, etcd includes the older records too, except the tombstones at `previous`.
+        # If no record survives, etcd also hashes the older records, except tombstones at `previous`.
         own_start = encode_main(wanted.previous + 1) if wanted.leaves_records else b""
         runs = [
             _digests_from(run, own_start if revision == wanted.revision else b"")

@@ -66,7 +66,7 @@ class KeepSet:
         """Valid once `search` has finished. If the set is empty, etcd hashes every record."""
 
     def flags(self, records: list[Row]) -> list[bool]:
-        """Return for each record whether it is in the set. No record may be newer than the revision."""
+        """Return whether each record is in the keep set. No record may be newer than its revision."""
         newest = self._rows.get_many(_INDEX, [key_of(data) for _, data in records])
         return [
             # Fast path for a key's newest record. Tombstones never match, as their keys are longer.
@@ -84,7 +84,7 @@ class KeepSet:
         return entry is None or entry[:REVISION_BYTES] == record[:REVISION_BYTES]
 
     def search(self, rows_max: int) -> bool:
-        """Read up to `rows_max` index rows to decide `is_empty`. Return whether it is still undecided."""
+        """Read up to `rows_max` index rows to determine `is_empty`. Return whether more must be read."""
         if self._position is not None:
             rows, self._position = self._rows.page(_INDEX, self._position, None, rows_max)
             if any(self._is_needed(newest) for _, newest in rows):

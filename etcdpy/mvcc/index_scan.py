@@ -12,7 +12,7 @@ from etcdpy.mvcc.key_index import TOMBSTONE_BYTES, follow_links
 
 _INDEX: Final = Bucket.INDEX.value
 
-# etcd's range_end for all keys from `key` on.
+# The range_end with which etcd's API requests all keys from `key` on.
 OPEN_END: Final = b"\x00"
 # Number of small pages with which a scan of unknown length starts, because a page is read in full even if the
 # range ends inside it.

@@ -25,7 +25,7 @@ from etcdpy.mvcc.key_index import TOMBSTONE_BYTES
 _INDEX: Final = Bucket.INDEX.value
 _COUNTS: Final = Bucket.COUNTS.value
 
-# Keys at which a segment is split. Reading a segment takes 0.25 ms, and ten million keys need ten thousand.
+# Maximum keys per segment. Reading one takes 0.25 ms, and ten million keys need ten thousand segments.
 SEGMENT_KEYS_MAX: Final = 2048
 # Each key created in an oversized segment advances the midpoint search by 1/SEARCH_STEPS of the segment size.
 SEARCH_STEPS: Final = 64

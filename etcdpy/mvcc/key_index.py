@@ -181,7 +181,7 @@ def _find_jump(rows: Rows, depth: int, replaced: bytes) -> bytes:
 
 
 def replaced_entry(rows: Rows, entry: bytes) -> bytes | None:
-    """Return the entry that a key had before this one, None if there was none or its link is compacted."""
+    """Return the entry that a key had before this one, or None if there was none or its link is compacted."""
     row = rows.get(_LINKS, entry[:REVISION_BYTES])
     return row[:-REVISION_BYTES] if row is not None and len(row) in _WITH_JUMP else row
 

@@ -36,7 +36,7 @@ class RangeCache:
         """Whether anything is cached, so that writes have to call `invalidate`."""
 
     def get(self, key: CacheKey) -> object | None:
-        """Return the cached response to a request, None if there is none."""
+        """Return the cached response to a request, or None if there is none."""
         cached = self._cached.pop(key, None)
         if cached is None:
             return None

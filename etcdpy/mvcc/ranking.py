@@ -173,7 +173,7 @@ class Ranking:
         self._kept += len(run)
         self._merge_if_due()
         if self._target != _VALUE:
-            return 0  # the scan has counted these rows
+            return 0  # the scan has already counted the cost of these rows
         return len(fields) + rows_max * sum(map(len, fields)) // STEP_BYTES
 
     def _merge_if_due(self) -> None:

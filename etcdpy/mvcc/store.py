@@ -85,13 +85,13 @@ class Store:
     # Reads.
 
     def current(self, key: bytes) -> KeyMeta | None:
-        """Return the metadata of a live key, None if there is none."""
+        """Return the metadata of a live key, or None if there is none."""
         self.metrics.ranges += 1
         entry = self.backend.get(_INDEX, key)
         return None if entry is None or len(entry) == TOMBSTONE_BYTES else decode_meta(entry)
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the current KeyValue of a key, None if there is none."""
+        """Return the current KeyValue of a key, or None if there is none."""
         self.metrics.ranges += 1
         entry = self.backend.get(_INDEX, key)
         if entry is None or len(entry) == TOMBSTONE_BYTES:
@@ -183,7 +183,7 @@ class Store:
 
     def _paged_rows(self, bucket: int, start: bytes, end: bytes | None) -> Iterator[Row]:
         position: bytes | None = start
-        size = PIECE_ROWS_MIN  # most ranges are short
+        size = PIECE_ROWS_MIN  # start small, because most ranges are short
         while position is not None:
             rows, position = self.backend.page(bucket, position, end, min(size, self.rows_max))
             yield from rows

@@ -119,7 +119,7 @@ class WatchHub:
         self._pending: dict[WatcherGroup, _PendingEvents] = {}
         self.pending_revisions = 0
         self._outbox: deque[_PendingEvents | _ProgressCheck] = deque()
-        self._is_sending = False  # from the start of a flush until the outbox is empty
+        self._is_sending = False  # true from the start of a flush until the outbox is empty
         self._unsent_matches = 0
         self._waiting: dict[int, dict[Watcher, None]] = {}
         self._unsynced: dict[int, dict[Watcher, None]] = {}  # keyed by next revision
@@ -333,7 +333,7 @@ class WatchHub:
             pending.size += size
 
     def flush(self) -> None:
-        """Deliver the collected events. What exceeds one step is left to `catch_up`."""
+        """Deliver the collected events. Any work beyond one step is left to `catch_up`."""
         if not self._is_sending:
             self._close_pending()
             self._send_some()
@@ -354,7 +354,7 @@ class WatchHub:
     def _send_some(self) -> None:
         """Send one step's worth of responses from the outbox."""
         outbox, rows = self._outbox, self._rows_max
-        self._is_sending = True  # a sink may call `flush`
+        self._is_sending = True  # guards against a sink that calls `flush` reentrantly
         while outbox and rows > 0:
             item = outbox[0]
             if isinstance(item, _PendingEvents):
@@ -527,7 +527,7 @@ class WatchHub:
         self.flush()
         while self._passes:
             self._passes.pop().close()
-        for hold in self._holders:  # they belong to the old store
+        for hold in self._holders:  # these holds belong to the old store
             hold.is_broken = True
             hold.release()
         behind = self._take_synced()
@@ -583,7 +583,7 @@ class WatchHub:
         due: list[Watcher] = []
         for watcher, at in due_at.items():
             if at > now or len(due) == self._rows_max:
-                break  # the next tick continues
+                break  # the next tick handles the rest
             due.append(watcher)
         for watcher in due:
             if due_at.pop(watcher, None) is None:
@@ -629,7 +629,7 @@ class WatchHub:
             self.on_unsynced()
 
     def _remove(self, watcher: Watcher) -> None:
-        """Remove a watcher from the collection of its state."""
+        """Remove a watcher from the collection that tracks its current state."""
         match watcher.state:
             case WatchState.SYNCED:
                 self._synced.remove(watcher)

@@ -41,7 +41,7 @@ class WatchableStore(Protocol):
         """Like `previous`, but valid after a compaction if the caller has a hold on the prior revision."""
 
     def previous(self, event: Event, /) -> bytes | None:
-        """Return the key-value that the event replaced, None if there was none or it is compacted."""
+        """Return the key-value that the event replaced, or None if there was none or it is compacted."""
 
     def events_between(self, start_revision: int, end_revision: int, /) -> Iterator[Event]:
         """Yield the events of an inclusive revision range in order. Safe to interleave with writes."""

@@ -49,7 +49,7 @@ class WatcherIndex:
         return list(self._by_group_key.values())
 
     def group_of(self, watcher: Watcher) -> WatcherGroup | None:
-        """Return the group to which a watcher belongs or would be added, None if there is none yet."""
+        """Return the group to which a watcher belongs or would be added, or None if there is none yet."""
         return self._by_group_key.get(watcher.group_key)
 
     def add(self, watcher: Watcher) -> None:

@@ -193,11 +193,14 @@ class Registry:
 
 
 def _open(config: Config, endpoint: str, log: Logger) -> tuple[Any, Tunnel | None]:
-    """Return a channel and, for TLS, its tunnel. grpcio's own TLS accepts servers that etcd refuses."""
+    """Return a gRPC channel and its TLS tunnel, if any.
+
+    TLS goes through our own tunnel, because grpcio accepts servers that etcd would refuse.
+    """
     import grpc
 
-    # The limits of Go's gRPC library: a timeout of 0 means 20 s, and pings are at least 10 s apart, because
-    # servers close connections that ping too often.
+    # Match Go's gRPC library: a timeout of 0 means 20 s, and pings are at least 10 s apart, because servers
+    # close connections that ping too often.
     ping_timeout_ms = int((config.discovery_keepalive_timeout_s or 20) * 1000)
     options = [
         # In grpcio this option also limits the duration of a connection attempt.
@@ -211,7 +214,7 @@ def _open(config: Config, endpoint: str, log: Logger) -> tuple[Any, Tunnel | Non
         ("grpc.enable_http_proxy", 0),
     ]
     scheme, separator, address = endpoint.rpartition("://")
-    address = address.rpartition("@")[2]  # grpcio would show credentials in its errors
+    address = address.rpartition("@")[2]  # strip credentials, which grpcio would show in errors
     is_secure = scheme == "https" if separator else not config.discovery_insecure_transport
     if not is_secure:
         return grpc.aio.insecure_channel(address, options), None

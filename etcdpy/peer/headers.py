@@ -26,7 +26,7 @@ RECORDS_PAGE = "x-etcdpy-records-page"
 HISTORY_ID = "x-etcdpy-history-id"
 HISTORY_MISMATCH = "history ID mismatch"
 
-# etcd assumes this version if the header is missing, so such a peer is refused.
+# The version that etcd assumes if the header is missing. It is too old, so such a peer is refused.
 _VERSION_DEFAULT = "2.0.0"
 _VERSION = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:[-+].*)?$")
 
@@ -35,7 +35,7 @@ OLDEST_STREAM_VERSION = (2, 1)
 
 
 def major_minor(version: str) -> tuple[int, int] | None:
-    """Return (major, minor) of `MAJOR.MINOR.PATCH[-pre]`, None for any other text."""
+    """Return (major, minor) of `MAJOR.MINOR.PATCH[-pre]`, or None for any other text."""
     match = _VERSION.match(version)
     return (int(match[1]), int(match[2])) if match else None
 

@@ -98,7 +98,7 @@ class PeerListener:
         """Check the caller's address and call the handler of the path."""
         assert request.transport is not None, "a request without a connection"
         if self._tls is not None and not await self._tls.is_address_allowed(request.transport):
-            return Response(401, ADDRESS_REFUSED)  # 403 would tell a member that it was removed
+            return Response(401, ADDRESS_REFUSED)  # not 403, which means "member removed"
         path = request.path
         if path.startswith("/raft/stream/"):
             route: tuple[str, Handler] | None = ("GET", self._stream)
@@ -299,7 +299,7 @@ async def _response_of(
 
 
 class _SnapshotUpload:
-    """Reads the body of a snapshot request: a raft message, followed by the database."""
+    """Reads the body of a snapshot request: a Raft message, followed by the database."""
 
     def __init__(self, body: Body) -> None:
         self._body = body

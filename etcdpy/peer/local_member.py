@@ -70,7 +70,7 @@ class LocalMember(LeaderHandlers, Protocol):
     history: History
 
     def step(self, message: Message) -> None:
-        """Pass a peer's message to raft."""
+        """Pass a peer's message to Raft."""
 
     def report_unreachable(self, member_id: int) -> None:
         """Report that a message to the member `member_id` could not be sent."""
@@ -82,7 +82,7 @@ class LocalMember(LeaderHandlers, Protocol):
         """Return whether the member `member_id` has been removed from the cluster."""
 
     def permanently_removed(self) -> None:
-        """Handle a peer's response that the local member has been removed from the cluster."""
+        """Handle a peer's report that the local member has been removed from the cluster."""
 
     def members_json(self) -> bytes:
         """Return the body of GET /members."""
@@ -186,7 +186,7 @@ class LocalMemberAdapter(PeerApi):
     async def receive_snapshot(
         self, message: Message, database: AsyncIterator[bytes], records_page: int | None, history_id: int
     ) -> None:
-        """Store the received database in our format before raft processes the message."""
+        """Store the received database in our format before Raft processes the message."""
         snapshot, member = message.snapshot, self.member
         if snapshot is None or message.to != self.member_id or self.is_removed(message.from_):
             raise BadSnapshot("not for this member")

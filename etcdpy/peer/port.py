@@ -160,7 +160,7 @@ def local_address_of(config: Config) -> str | None:
         try:
             address = ipaddress.ip_address("" if url.is_unix else url.host)
         except ValueError:
-            continue  # a host name
+            continue  # a host name, not an IP address
         if not address.is_loopback and not address.is_unspecified:
             return str(address)
     return None

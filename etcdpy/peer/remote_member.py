@@ -162,7 +162,7 @@ class RemoteMember:
             headers,
             self._check_response,
         )
-        self._history_id = NO_HISTORY  # the last one that the peer has reported
+        self._history_id = NO_HISTORY  # the history id that the peer last reported
         self._reader_tasks: list[asyncio.Task[None]] = []
         self.active_since: float | None = None
         self.was_active = False
@@ -213,7 +213,7 @@ class RemoteMember:
         return writer
 
     def detach(self, kind: str, writer: StreamWriter | None = None) -> None:
-        """Close the stream of this kind; if `writer` is given, only if it is still the current one."""
+        """Close the stream of this kind. If `writer` is given, do so only if it is still attached."""
         attached = self._writers.get(kind)
         if attached is not None and (writer is None or writer is attached):
             attached.close()
@@ -269,7 +269,7 @@ class RemoteMember:
             pause_s = max(SNAPSHOT_PAUSE_RATIO * (now - started), 2 * self._snapshot_pause_s)
             self._snapshot_pause_s = 0.0 if ok else min(pause_s, SNAPSHOT_PAUSE_S_MAX)
             self._next_snapshot_at = now + self._snapshot_pause_s
-            # Without a report raft would wait for this follower forever.
+            # Always report the result, or Raft would wait for this follower forever.
             if not ok:
                 self._report_unsent()
             self._local_member.report_snapshot(self.member_id, ok)
@@ -360,7 +360,7 @@ class RemoteMember:
             elif is_accepted and answer.status != 404:
                 peer = f"{self.member_id:x}"
                 self._log.warn("peer refused a stream", peer=peer, status=answer.status, text=answer.text)
-            self._deactivate(f"stream {kind} was refused")  # the URL may lead to another server
+            self._deactivate(f"stream {kind} was refused")  # the URL may now point to another server
         except Exception as error:  # noqa: BLE001  # the stream is opened again after any failure
             if not isinstance(error, OSError):  # etcd does not count lost connections as receive failures
                 self._metrics.received_failures += 1

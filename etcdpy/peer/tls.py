@@ -37,14 +37,14 @@ class Resolver:
     """Forward and reverse lookups with the system's resolver."""
 
     async def addresses(self, name: str) -> list[str]:
-        """Return the addresses of a host, an empty list if it is unknown."""
+        """Return the addresses of a host, or an empty list if it is unknown."""
         try:
             return await find_addresses(name)
         except OSError:
             return []
 
     async def names(self, address: str) -> list[str]:
-        """Return the host names of an address, an empty list if it has none."""
+        """Return the host names of an address, or an empty list if it has none."""
         try:
             return await find_names(address)
         except OSError:
@@ -156,7 +156,7 @@ class PeerTls:
         return True
 
     async def _compare(self, address: str, certificate: bytes) -> str:
-        """Return why the certificate is not valid for this address, an empty string if it is."""
+        """Return why the certificate is not valid for this address, or an empty string if it is."""
         try:
             hosts, addresses = alternative_names(certificate)
         except BadCertificate as error:

@@ -1,4 +1,4 @@
-"""Sends raft messages to the other members, and tracks which of them are connected."""
+"""Sends Raft messages to the other members, and tracks which of them are connected."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class PeerTransport:
-    """Implements `Transport` of the raft loop: holds a `RemoteMember` for each other member.
+    """Implements `Transport` of the Raft loop: holds a `RemoteMember` for each other member.
 
     Args:
         peer_urls: our advertised peer URLs, sent to members whose configuration does not contain us yet.
@@ -115,7 +115,7 @@ class PeerTransport:
         return self._remotes.get(member_id)
 
     def active_since(self, member_id: int) -> float | None:
-        """Return the loop time at which the member was connected, None if it is not connected."""
+        """Return the loop time at which the member was connected, or None if it is not connected."""
         remote = self._remotes.get(member_id)
         return None if remote is None else remote.active_since
 
@@ -174,10 +174,10 @@ class PeerTransport:
 
 
 def drop_redundant(messages: Sequence[Message]) -> list[Message]:
-    """Return the messages without those that a later message of the batch replaces.
+    """Drop the messages that a later message in the batch supersedes, and return the rest.
 
-    Of several append responses to a member only the last one matters. An append without entries only carries
-    the commit index, so it is not needed if another append at the same log position follows.
+    Only the last append response to each member matters. An append without entries carries only the commit
+    index, so it is redundant if another append at the same log position follows.
     """
     responded: set[int] = set()
     next_appends: dict[int, Message] = {}

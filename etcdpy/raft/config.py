@@ -1,4 +1,4 @@
-"""Settings of a raft member, with etcd's defaults."""
+"""Settings of a Raft member, with etcd's defaults."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ MIB: Final = 1 << 20
 
 @dataclass(slots=True, frozen=True)
 class Config:
-    """Settings of a raft member.
+    """Settings of a Raft member.
 
     Times are in ticks. `randrange(n)` returns a random number from 0 to n - 1.
     """

@@ -101,7 +101,7 @@ def _conf_change_refusal(core: Core, change: ConfChangeV2) -> str:
 
 
 def maybe_leave_joint(core: Core) -> None:
-    """Propose to leave a joint configuration with `auto_leave` once it is applied."""
+    """Propose leaving an `auto_leave` joint configuration, once that configuration is applied."""
     if (
         core.tracker.auto_leave
         and core.log.applied >= core.pending_conf_index
@@ -156,9 +156,9 @@ def broadcast_append(core: Core) -> None:
 
 
 def maybe_send_append(core: Core, to: int, progress: Progress, *, allow_empty: bool) -> bool:
-    """Send a follower its next entries. If they are compacted, request them or send a snapshot.
+    """Send a follower its next entries. Return False if nothing was sent.
 
-    Return False if nothing was sent.
+    If the entries are compacted, request them from the caller or send a snapshot.
     """
     if progress.is_paused:
         return False
@@ -247,7 +247,7 @@ def maybe_send_snapshot(core: Core, to: int, progress: Progress) -> bool:
 
 
 def _handle_append_response(core: Core, message: Message) -> None:
-    progress = core.tracker.progress_by_id[message.from_]  # `RawNode.step` drops responses of non-members
+    progress = core.tracker.progress_by_id[message.from_]  # `RawNode.step` has dropped unknown senders
     progress.is_active = True
     if message.reject:
         _handle_rejection(core, message, progress)
@@ -352,7 +352,7 @@ def broadcast_heartbeat(core: Core) -> None:
 
 
 def _handle_heartbeat_response(core: Core, message: Message) -> None:
-    progress = core.tracker.progress_by_id[message.from_]  # `RawNode.step` drops responses of non-members
+    progress = core.tracker.progress_by_id[message.from_]  # `RawNode.step` has dropped unknown senders
     progress.is_active = True
     progress.is_flow_paused = False
     # If the follower responds but lacks entries, an append may have been lost, so resend it. A follower in

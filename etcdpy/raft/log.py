@@ -43,7 +43,7 @@ class Log:
         self.compacted_term = compacted_term
         self.last_index = compacted_index + len(self._entries)
         self.committed = self.applying = self.applied = compacted_index
-        self.stable = self.last_index  # last saved entry
+        self.stable = self.last_index  # index of the last saved entry
         self.pending_snapshot: Snapshot | None = None  # received from the leader and not yet saved
         for position, entry in enumerate(self._entries, compacted_index + 1):
             if entry.index != position:
@@ -91,7 +91,7 @@ class Log:
         return self._entries[low - first : high + 1 - first]
 
     def find_compaction_index(self, bytes_max: int) -> int:
-        """Return the lowest index to compact to that leaves at most `bytes_max` bytes of entries."""
+        """Return the lowest compaction index that leaves at most `bytes_max` bytes of entries."""
         sizes = accumulate(map(len, map(_ENCODED, reversed(self._entries))))
         return self.last_index - sum(1 for _ in takewhile(lambda size: size <= bytes_max, sizes))
 
@@ -103,7 +103,7 @@ class Log:
         """Whether entries low..high contain a configuration change. Compacted entries are ignored."""
         start = max(low - self.compacted_index - 1, 0)
         for entry in self._entries[start : max(high - self.compacted_index, 0)]:  # noqa: SIM110
-            if entry.type:  # NORMAL is 0
+            if entry.type:  # any type but NORMAL (0) is a configuration change
                 return True
         return False
 

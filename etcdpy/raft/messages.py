@@ -89,7 +89,7 @@ LOCAL_TYPES: Final = frozenset(
         MessageType.STORAGE_APPLY_RESP,
     }
 )
-"""Types that etcd uses inside a member. They are dropped if they come from the network."""
+"""Message types that etcd uses only within a member. They are dropped if they come from the network."""
 
 RESPONSE_TYPES: Final = frozenset(
     {
@@ -100,7 +100,7 @@ RESPONSE_TYPES: Final = frozenset(
         MessageType.PRE_VOTE_RESP,
     }
 )
-"""Responses. They are dropped if the sender is not in the configuration."""
+"""Response message types. They are dropped if the sender is not in the configuration."""
 
 LEADER_TYPES: Final = frozenset({MessageType.APP, MessageType.HEARTBEAT, MessageType.SNAP})
 """Message types that only a leader sends, and that therefore identify the leader of their term."""
@@ -238,7 +238,7 @@ class Message:
 
 @dataclass(slots=True)
 class ConfChange:
-    """Change of one member, the only form that etcd proposes."""
+    """A change to a single member, which is the only kind of change that etcd proposes."""
 
     type: ConfChangeType = ConfChangeType.ADD_NODE
     node_id: int = 0

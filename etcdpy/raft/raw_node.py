@@ -69,7 +69,7 @@ class Status:
 
 
 class RawNode:
-    """One raft member. Not thread-safe."""
+    """One Raft member. Not thread-safe."""
 
     def __init__(
         self,
@@ -267,7 +267,7 @@ class RawNode:
         if applied > log.applied:
             log.applied_to(applied)
         if ready.committed_entries and core.config.uncommitted_bytes_max:
-            # Entries of earlier leaders were never counted, so the difference may be negative.
+            # Clamp at zero, because entries from earlier leaders were never counted.
             size = sum(len(entry.data) for entry in ready.committed_entries)
             core.uncommitted_bytes = max(core.uncommitted_bytes - size, 0)
         for vote in self._outstanding_votes:
@@ -356,7 +356,7 @@ class RawNode:
 
     @property
     def is_elected_early(self) -> bool:
-        """Whether this member is the leader, elected before the election timeout had passed."""
+        """Whether this member is the leader and was elected before the election timeout expired."""
         return self._core.role is Role.LEADER and self._core.early.is_candidate
 
     @property
@@ -406,7 +406,7 @@ class RawNode:
         return self._core.log.size_bytes
 
     def find_compaction_index(self, bytes_max: int) -> int:
-        """Return the lowest index to compact to that leaves at most `bytes_max` bytes of entries."""
+        """Return the lowest compaction index that leaves at most `bytes_max` bytes of entries."""
         return self._core.log.find_compaction_index(bytes_max)
 
     @property
@@ -428,7 +428,7 @@ class RawNode:
         return self._core.log.entries(low, high)
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of an entry, None if it is compacted or does not exist yet."""
+        """Return the term of an entry, or None if it is compacted or does not exist yet."""
         return self._core.log.term_at(index)
 
     def status(self) -> Status:

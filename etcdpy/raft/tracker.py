@@ -301,7 +301,7 @@ class Inflights:
 
     @property
     def is_full(self) -> bool:
-        """Whether either limit is reached. One message may exceed the limit on bytes."""
+        """Whether the message or byte limit is reached. The last message may overshoot the byte limit."""
         return len(self._messages) >= self._messages_max or (0 < self._bytes_max <= self._bytes)
 
     def add(self, last_index: int, size: int) -> None:

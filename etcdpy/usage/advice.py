@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from etcdpy.proto.usage_pb2 import DatabaseUsage, PrefixUsage, UsageReport
 
 GIB: Final = 1 << 30
-# etcd before 3.6 does not report its quota.
+# The quota to assume for etcd before 3.6, which does not report its quota.
 QUOTA_BYTES_DEFAULT: Final = 2 * GIB
 # Storage overhead per record: its revision and its entry in the page.
 RECORD_OVERHEAD_BYTES: Final = 33
@@ -63,7 +63,7 @@ def advise(report: UsageReport) -> list[Step]:
         steps.append(_compaction(report, history_bytes))
         needed_bytes -= history_bytes
     elif not report.has_history and not report.prefixes[0].prefix:
-        # etcd counts a page as in use even if a compaction has left only a quarter of it.
+        # etcd counts a page as in use even if a compaction has left it only a quarter full.
         needed_bytes = min(needed_bytes, 3 * _live_bytes(report) + WORTHWHILE_BYTES)
     needs_defragmentation = bool(steps) or database.size_bytes - needed_bytes > least_bytes
     if database.is_volume_full or (needs_defragmentation and not _has_room_for_copy(database, needed_bytes)):

@@ -74,7 +74,7 @@ _HELD_BY_ANOTHER: Final = (errno.EAGAIN, errno.EACCES)
 
 
 class RealFiles:
-    """The operating system's files. `unsafe_no_fsync` disables all syncs, like etcd's flag of that name."""
+    """The real file system. `unsafe_no_fsync` disables all fsyncs, like etcd's flag of that name."""
 
     def __init__(self, *, unsafe_no_fsync: bool = False) -> None:
         self._syncs = not unsafe_no_fsync

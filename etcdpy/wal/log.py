@@ -236,7 +236,7 @@ class Log:
         return bool(self._segments_max) and bool(self._released(self._names, kept_index))
 
     def trim(self, kept_index: int) -> None:
-        """Remove all released segments, except those with entries from `kept_index` on. 0 keeps none."""
+        """Delete the released segments, except those with entries from `kept_index` on (if not 0)."""
         self._remove(self._released(self._names, kept_index))
 
     def _released(self, names: list[SegmentName], kept_index: int) -> list[SegmentName]:

@@ -173,7 +173,7 @@ class Recovery:
             elif kind is _METADATA:
                 self._read_metadata(record.body)
             else:
-                assert kind is RecordKind.CRC, f"no reader for {kind}"  # checked by the scan
+                assert kind is RecordKind.CRC, f"no reader for {kind}"  # the scan has already verified it
         if head:
             raise CorruptRecord(scan.path, scan.offset, "the segment does not have its first records")
 
