@@ -208,5 +208,5 @@ class UnreadableEntry(Exception):
     def __init__(self, index: int, term: int, reason: Exception) -> None:
         super().__init__(
             f"cannot read the entry with index {index} and term {term}: {reason}. Start a release of etcdpy "
-            "that knows this request, or remove this member and add it again with an empty data directory"
+            "that supports this request, or remove this member and add it again with an empty data directory"
         )

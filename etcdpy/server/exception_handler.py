@@ -53,7 +53,7 @@ class ExceptionHandler:
         else:
             self._reserve = None
             loop.call_later(CLOSING_S, self._restore_reserve)
-            self._log.warn("there is no memory for a request; its connection is closed")
+            self._log.warn("not enough memory for a request; closing its connection")
 
     def _restore_reserve(self) -> None:
         """Allocate the memory reserve again, or exit if there is still too little memory."""
@@ -68,8 +68,8 @@ class ExceptionHandler:
             self._reserve = None
             try:
                 self._log.fatal(
-                    "out of memory: the member ends. What was acknowledged is safe in the log. Give the "
-                    "process more memory, then start it again"
+                    "out of memory: the member ends. All acknowledged writes are in the WAL. Give the "
+                    "process more memory, then restart it"
                 )
             finally:
                 os._exit(EXIT_FAILURE)

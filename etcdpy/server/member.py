@@ -567,7 +567,7 @@ class Member:
             if self.fail_if_damaged(error):
                 return
             if not self.is_stopped:
-                self.fail("member stops because of a fault of its own", error)
+                self.fail("stopping after an internal error", error)
             raise
 
     def fail_if_damaged(self, error: Exception) -> bool:

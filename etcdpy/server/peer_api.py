@@ -82,7 +82,7 @@ class PeerApi:
         try:
             self.member.step(message)
         except LogDiverged as error:
-            self.member.fail("this member's log is not what the cluster has committed", error)
+            self.member.fail("this member's log has diverged from the committed log", error)
 
     def report_unreachable(self, member_id: int) -> None:
         """Report to raft that a message to a member could not be sent."""

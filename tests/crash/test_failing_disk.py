@@ -145,7 +145,7 @@ def test_writes_that_find_the_disk_full_are_flushed_when_there_is_room_again(tmp
         eventually(lambda: "reads continue" in server.log)
         assert client.range(b"0", b"9").count == 5
         filler.unlink()
-        eventually(lambda: "the database is written again" in server.log)
+        eventually(lambda: "database writes have resumed" in server.log)
         client.call(pb.HashRequest())
 
 

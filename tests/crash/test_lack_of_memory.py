@@ -90,4 +90,4 @@ def test_a_request_that_is_too_large_for_the_memory_fails_alone(server: Server) 
         client.call(pb.PutRequest(key=b"after"))
     # It failed before its parts could take the memory that other work needs.
     assert peak_memory_bytes(server) < used_bytes + 15 * MIB
-    assert "there is no memory for a request" in server.log_tail()
+    assert "not enough memory for a request" in server.log_tail()

@@ -111,7 +111,7 @@ class _Fields:
         else:
             raise DecodeError(f"unexpected wire type {wire_type}")
         if at > end:
-            raise DecodeError("a field ends behind its message")
+            raise DecodeError("a field extends past the end of its message")
         return at
 
     def _set_bytes(self, field: Any, start: int, end: int) -> None:

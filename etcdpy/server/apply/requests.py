@@ -187,4 +187,4 @@ def _decode_unusual(data: bytes) -> tuple[str, Any, AuthInfo] | None:
         if internal.HasField(kind):
             header = internal.header
             return kind, getattr(internal, kind), AuthInfo(header.username, header.auth_revision)
-    raise DecodeError("no request of a kind that this release knows")
+    raise DecodeError("the request kind is unknown to this release")

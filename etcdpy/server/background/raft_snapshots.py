@@ -91,7 +91,7 @@ class RaftSnapshots:
         if error is not None:
             self._member.fail("failed to remove a file of the write-ahead log", error)
         else:
-            self._member.log.info("removed old files of the write-ahead log because its volume is short")
+            self._member.log.info("removed old WAL segments because disk space is low")
 
     def _snapshot(self) -> None:
         """Flush the backend, then write a raft snapshot of the flushed state and truncate the log."""

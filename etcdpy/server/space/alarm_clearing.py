@@ -109,7 +109,7 @@ class AlarmClearing:
         if alarm != NOSPACE:
             return "only an operator can decide that the data is repaired"
         if member_id != self._member.member_id:
-            return "it is not the alarm of this member"
+            return "it belongs to another member"
         if self._alarm.cause is Cause.OPERATOR:
             return "it was set by hand, or its cause is unknown"
         return "" if self._member.config.auto_maintenance else "--auto-maintenance is off"
@@ -164,7 +164,7 @@ class AlarmClearing:
             state, self._room_since = self._member.state, None
             self._actions.record(
                 Action.CLEAR_ALARM,
-                "every reachable member has room",
+                "every reachable member has enough free space",
                 size_bytes=state.backend.quota_bytes,
                 quota_size_bytes=state.quota.limit_bytes,
             )

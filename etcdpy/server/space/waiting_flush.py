@@ -37,7 +37,7 @@ class WaitingFlush:
         if backend.lack_of_room is None:
             if self._tried_at is not None:
                 self._tried_at = None
-                log.info("the database is written again")
+                log.info("database writes have resumed")
             return
         if self._tried_at is None:
             self._tried_at = self._needed_at = now

@@ -186,8 +186,8 @@ def check_data_directory(config: Config, log: Logger) -> None:
     if bolt.is_database(head):
         log_flags = f" --from-wal-dir={config.wal_dir} --wal-dir=NEW_WAL_DIR" if config.wal_dir else ""
         raise DataDirectoryError(
-            f"{where.data_dir} is the data directory of a Go member. Make one of etcdpy out of it, and start "
-            f"on that: etcdpyutl import --from={where.data_dir} --data-dir=NEW_DIR{log_flags}"
+            f"{where.data_dir} is the data directory of a Go member. Convert it for etcdpy, then start "
+            f"on the new directory: etcdpyutl import --from={where.data_dir} --data-dir=NEW_DIR{log_flags}"
         )
 
 
@@ -235,7 +235,7 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         _check_log_end(wal_log, backend)
     if config.force_new_cluster and not is_new:
         _force_new_cluster(config, identity, state, wal_log, recovered)
-        log.warn("made a new cluster of this member alone", **{"local-member-id": f"{identity.member_id:x}"})
+        log.warn("forced a new single-member cluster", **{"local-member-id": f"{identity.member_id:x}"})
         wal_log.close()
         snapshot, wal_log, recovered = open_newest(snapshot_files, open_log_at)
     # Force pre-vote for an unused `--join` member. Campaigning alone would raise its term, and the other
@@ -515,8 +515,8 @@ def _check_identity(identity: Identity, backend: Backend, where: Layout) -> None
         backend.abandon()
         raise DataDirectoryError(
             f"{backend.path} is the database of member {stored_ids[0]:x} of cluster {stored_ids[1]:x}, but "
-            f"the log in {where.wal_dir} is that of member {ids[0]:x} of cluster {ids[1]:x}: put the "
-            "directories that belong together in their places, or restore this member from a snapshot"
+            f"the log in {where.wal_dir} is that of member {ids[0]:x} of cluster {ids[1]:x}: use a "
+            "data directory and a WAL directory of the same member, or restore this member from a snapshot"
         )
 
 

@@ -66,7 +66,7 @@ class RootUserSetup:
 
         def applied(result: Result) -> None:
             if self._member.state.auth.is_enabled:
-                self._member.log.info("auth is on", user=ROOT)
+                self._member.log.info("authentication is enabled", user=ROOT)
                 self._done(None)
             elif len(steps) > 1:
                 # Ignore errors until the last step, because another founding member may have done this step
