@@ -19,7 +19,8 @@ from etcdpy.backup.archiver.tasks import in_thread
 from etcdpy.backup.format import Anchor, Mark
 from etcdpy.raft import codec as raft_codec
 from etcdpy.server.runtime import NS_PER_S
-from etcdpy.server.space.volumes import PLENTY_BYTES, WAL
+from etcdpy.server.space.thresholds import PLENTY_BYTES
+from etcdpy.server.space.volumes import WAL
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.wal import EntryUnavailable
 from etcdpy.wal.committed_reader import CommittedReader

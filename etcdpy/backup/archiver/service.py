@@ -22,7 +22,7 @@ from etcdpy.backup.store import open_store
 from etcdpy.config.value_types import ConfigError
 from etcdpy.durations import duration_text
 from etcdpy.proto.sizes import human_bytes
-from etcdpy.server.space.volumes import PLENTY_BYTES
+from etcdpy.server.space.thresholds import PLENTY_BYTES
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.wal import SEGMENT_BYTES, EntryUnavailable
 

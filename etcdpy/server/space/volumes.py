@@ -24,6 +24,7 @@ from etcdpy.server.space.actions import Action
 from etcdpy.server.space.delete_size import estimate_delete
 from etcdpy.server.space.history_limit import COPY_SHARE, HistoryLimit, database_bytes_max
 from etcdpy.server.space.own_alarm import Cause
+from etcdpy.server.space.thresholds import PEER_BYTES_MIN, PLENTY_BYTES, is_volume_low, reserve_bytes
 from etcdpy.server.space.waiting_flush import WaitingFlush
 from etcdpy.server.startup.bootstrap import layout
 
@@ -41,25 +42,14 @@ if TYPE_CHECKING:
     from etcdpy.server.space.reports import PeerSpace, SpaceReport
 
 DATA, WAL = "data", "wal"
-# A volume is reported below this share of free space, unless WARNING_QUOTAS quotas still fit.
-WARNING_SHARE = 0.2
-WARNING_QUOTAS = 4
 # The warning is repeated after this time, and whenever half of the rest is gone.
 WARNING_S = 600.0
-# With more than this on both volumes, no writes of one heartbeat interval can fill them.
-PLENTY_BYTES = 1 << 30
-# Kept for what continues during an alarm, such as deletes and compactions: a share of the database's volume,
-RESERVE_SHARE = 0.02
-RESERVE_BYTES_MIN = 1 << 20
-RESERVE_BYTES_MAX = 256 << 20
-# and a share of the log's last segment.
+# The share of the last log segment that is reserved for deletes and compactions during an alarm.
 LOG_RESERVE_SHARE = 1 / 16
 # A defragmentation leaves room for the next segment when this share of the current one is left.
 NEXT_SEGMENT_SHARE = 0.25
 # A request adds up to this multiple of its size to the database file.
 FILE_FACTOR = 2
-# A member with less room than this may end together with this one.
-PEER_BYTES_MIN = 16 << 20
 PEERS_CHECK_S = 2.0
 # The quorum must have depended on this member for so long, because connections take a moment after a start.
 NEEDED_S_MIN = 2.0
@@ -225,7 +215,7 @@ class VolumeMonitor:
         if data is None or wal is None:
             self.writable_bytes = None
             return None
-        reserve = min(max(int(RESERVE_SHARE * data.size_bytes), RESERVE_BYTES_MIN), RESERVE_BYTES_MAX)
+        reserve = reserve_bytes(data.size_bytes)
         is_shared, (left, segment) = data.device == wal.device, self._storage.segment_room
         history_room = self._history_limit.room_bytes(data.size_bytes, segment if is_shared else 0)
         history_room = sys.maxsize if history_room is None else history_room
@@ -287,9 +277,7 @@ class VolumeMonitor:
         quota, segment = self._member.state.quota.limit_bytes, self._storage.segment_room[1]
         for name, volume in self.by_name.items():
             free = volume.available_bytes
-            is_low = free < WARNING_SHARE * volume.size_bytes and (
-                quota < 0 or free < WARNING_QUOTAS * quota + PLENTY_BYTES
-            )
+            is_low = is_volume_low(volume.size_bytes, free, quota)
             if name == WAL and is_low and DATA in self.by_name and self.by_name[DATA].device == volume.device:
                 continue  # reported as the volume of the database
             if not is_low and (name != WAL or free >= segment):
