@@ -235,6 +235,10 @@ METRICS: Mapping[str, tuple[str, str]] = {
     ),
     "etcdpy_volume_available_bytes": ("gauge", "Free space on the volume of the database or of the log."),
     "etcdpy_volume_size_bytes": ("gauge", "Size of the volume of the database or of the log."),
+    "etcdpy_volume_writable_bytes": (
+        "gauge",
+        "Bytes of requests that still fit on the volumes; absent while over 1 GiB is free.",
+    ),
     "etcdpy_backup_protection_lost": (
         "gauge",
         "1 for each flag of the backup that was forgotten or is empty.",

@@ -275,6 +275,10 @@ def _space(member: Member) -> Iterator[Family]:
         available.add(volume.available_bytes, labels(volume=name))
     yield sizes
     yield available
+    writable = family("etcdpy_volume_writable_bytes")
+    if space.volumes.writable_bytes is not None:
+        writable.add(space.volumes.writable_bytes)
+    yield writable
 
 
 def _log(member: Member, storage: RaftStorage) -> Iterator[Family]:
