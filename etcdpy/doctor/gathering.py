@@ -23,6 +23,7 @@ from etcdpy.client.sync_transport import SyncTransport
 from etcdpy.doctor import threads
 from etcdpy.doctor.causes import Cause, Failure
 from etcdpy.doctor.certificates import certificates_in
+from etcdpy.doctor.hidden_dials import add_hidden_dials
 from etcdpy.doctor.observations import Contact, Member, Observations
 from etcdpy.doctor.peer_ports import ask_peer_port, is_at_other_server
 from etcdpy.doctor.sockets import is_local, unix_s
@@ -89,6 +90,7 @@ class _Examination:
         if listed:  # a member that was found may know better, for example that a given one was removed
             listed = _best_list(self._own) or listed
             self._examine(listed)
+        add_hidden_dials(self._own)
         if any((clock := one.contact.clock) and not clock.least_s <= 0 <= clock.most_s for one in self._own):
             threads.map_at_once(Visit.measure_clock, self._own)
         present = [visit for one in listed if (visit := self._found[one.ID])] or self._own

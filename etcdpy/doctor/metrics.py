@@ -29,10 +29,12 @@ FLAGS: Final = (
 _LOG_SYNCS: Final = "etcd_disk_wal_fsync_duration_seconds"
 _COMMITS: Final = "etcd_disk_backend_commit_duration_seconds"
 _ROUND_TRIPS: Final = "etcd_network_peer_round_trip_time_seconds"
+_SENT_BYTES: Final = "etcd_network_peer_sent_bytes_total"
+_WRITABLE_BYTES: Final = "etcdpy_volume_writable_bytes"
 _UNARCHIVED_AGE: Final = "etcdpy_backup_unarchived_age_seconds"
 _SERIES: Final = re.compile(
     rf"^((?:{_LOG_SYNCS}|{_COMMITS}|{_ROUND_TRIPS}|etcd_server_|etcd_debugging_mvcc_|etcd_network_active_peers"
-    r"|process_start_time_seconds|etcdpy_)\w*+)"
+    rf"|{_SENT_BYTES}|process_start_time_seconds|etcdpy_)\w*+)"
     r"(?:\{(.*)\})? (\S+)$",
     re.MULTILINE,
 )
@@ -94,8 +96,10 @@ def parse_metrics(text: str) -> Metrics:
         foreign_peers=frozenset(
             int(one.get("Remote", ""), 16) for one, _ in series["etcdpy_history_mismatch"]
         ),
+        sent_bytes={int(one.get("To", ""), 16): int(count) for one, count in series[_SENT_BYTES]},
         history_id=int(labels_of("etcdpy_history_info").get("history_id", "0"), 16),
         volumes=tuple(Volume(name, sizes[name], free) for name, free in available.items() if name in sizes),
+        writable_bytes=int(value(_WRITABLE_BYTES)) if series[_WRITABLE_BYTES] else None,
         flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},
         slowed_clients=int(value("etcdpy_clients_slowed")),
         lost_backup_flags=tuple(

@@ -77,6 +77,8 @@ class Metrics:
     Attributes:
         connected_peers: the members whose peer port this one reaches. One direction carries all messages.
         foreign_peers: the members that it refuses because they have another history id.
+        sent_bytes: the bytes sent to each peer, including link heartbeats.
+        writable_bytes: how many bytes of requests still fit on the volumes; None if plenty or not reported.
         flags: values by the flag's name. etcdpy reports all that the rules use. Of etcd, only the command
             line is known.
     """
@@ -95,8 +97,10 @@ class Metrics:
     round_trips: Mapping[int, Durations] = field(default_factory=dict)
     connected_peers: frozenset[int] = frozenset()
     foreign_peers: frozenset[int] = frozenset()
+    sent_bytes: Mapping[int, int] = field(default_factory=dict)
     history_id: int = 0
     volumes: tuple[Volume, ...] = ()
+    writable_bytes: int | None = None
     flags: Mapping[str, str] = field(default_factory=dict)
     backup: Backup | None = None
     lost_backup_flags: tuple[str, ...] = ()

@@ -39,3 +39,10 @@ def shared(request, tmp_path_factory):
 def stage(shared, tmp_path, ctl):
     with ExitStack() as stack:
         yield Stage(shared, tmp_path, stack, ctl)
+
+
+@pytest.fixture
+def own_stage(candidate, tmp_path, ctl):
+    """A stage for the troubles and remedies that only etcdpy has."""
+    with ExitStack() as stack:
+        yield Stage(Shared(candidate, tmp_path, stack), tmp_path, stack, ctl)

@@ -18,6 +18,7 @@ from tests.doctor.stage import (
     BY_LOAD,
     CLUSTER,
     IMPATIENT,
+    RelayedCluster,
     Shared,
     Stage,
     StagedCluster,
@@ -28,6 +29,7 @@ from tests.doctor.stage import (
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.groups import installed_program
 from tests.support.programs import built_kind
+from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
@@ -449,22 +451,83 @@ def test_names_that_only_the_members_resolve_are_no_trouble(stage, monkeypatch):
     assert "start it with its data directory" in finding(report, "dead-member")["remedy"]
 
 
-@external
-def test_a_volume_that_fills_up(candidate, tmp_path, ctl):
-    """The volume is a file system in a mount namespace of the member."""
-    volume = tmp_path / "volume"
+def with_small_volume(stage, size, cluster_class=StagedCluster):
+    """Return a cluster, and a function that leaves a number of bytes free on its last member's volume.
+
+    The volume is a file system in a mount namespace of that member.
+    """
+    volume = stage.directory / "volume"
     volume.mkdir()
     mount = f'mount -t tmpfs -o size=200m tmpfs {volume} && exec "$@"'
-    with ExitStack() as stack:
-        stage = Stage(Shared(candidate, tmp_path, stack), tmp_path, stack, ctl)
-        cluster = StagedCluster(tmp_path / "cluster", [candidate] * 3, CLUSTER)
-        first, _, third = cluster.members
-        third.command_prefix = (installed_program("unshare"), "-rm", "sh", "-c", mount, "sh")
-        cluster.own_flags[third.name].append(f"--data-dir={volume}/data")
-        stack.enter_context(cluster).leader()
-        inside = Path(f"/proc/{third.process.pid}/root{volume}")
-        for left, code, survived in ((20_000_000, "volume-low", 1), (0, "volume-full", 0)):
-            with (inside / code).open("wb") as file:
-                os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(inside).free - left)
-            report = wait_for(stage, [first.endpoint], {code})
-            assert report["failures_survived"] == survived
+    cluster = cluster_class(stage.directory / "cluster", [stage.kind] * size, CLUSTER)
+    last = cluster.members[-1]
+    last.command_prefix = (installed_program("unshare"), "-rm", "sh", "-c", mount, "sh")
+    cluster.own_flags[last.name].append(f"--data-dir={volume}/data")
+    for relay in getattr(cluster, "relays", {}).values():
+        stage.stack.enter_context(relay)
+    stage.stack.enter_context(cluster).leader()
+    inside = Path(f"/proc/{last.process.pid}/root{volume}")
+
+    def leave_free(left):
+        with (inside / f"filler{left}").open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(inside).free - left)
+
+    return cluster, leave_free
+
+
+@external
+def test_a_volume_that_fills_up(own_stage):
+    cluster, leave_free = with_small_volume(own_stage, 3)
+    for left, code, survived in ((20_000_000, "volume-low", 1), (0, "volume-full", 0)):
+        leave_free(left)
+        assert wait_for(own_stage, [cluster.members[0].endpoint], {code})["failures_survived"] == survived
+
+
+@slow
+@external
+def test_a_volume_is_full_when_the_next_log_segment_does_not_fit(own_stage):
+    cluster, leave_free = with_small_volume(own_stage, 3)
+    client = own_stage.client(cluster.members[0])
+    for _ in range(60):  # a Txn that changes nothing fills only the log
+        client.call(rpcs.TXN, pb.TxnRequest(failure=[{"request_put": {"key": b"k", "value": bytes(10**6)}}]))
+    leave_free(50_000_000)
+    assert wait_for(own_stage, [cluster.members[0].endpoint], {"volume-full"})["failures_survived"] == 0
+
+
+@slow
+@external
+@pytest.mark.parametrize("is_link_broken", [False, True])
+def test_five_members_with_a_full_volume(own_stage, is_link_broken):
+    cluster, leave_free = with_small_volume(own_stage, 5, RelayedCluster)
+    first, victim, _, fourth, full = cluster.members
+    if cluster.leader() is not first:
+        cluster.move_leader(first)
+    if is_link_broken:
+        cluster.refuse({(cluster.id_of(full), fourth.name)})
+    leave_free(2_000_000)
+    expected = {"volume-full", "broken-link"} if is_link_broken else {"volume-full"}
+    assert wait_for(own_stage, [first.endpoint], expected)["failures_survived"] == (not is_link_broken)
+    cluster.kill(victim)
+    if is_link_broken:
+        eventually(lambda: "alarm-nospace" in codes(own_stage.doctor(first.endpoint)))
+    else:
+        client = own_stage.client(first)
+        for number in range(50):
+            client.put(f"key{number}", bytes(100_000))
+
+
+@slow
+def test_a_dial_that_etcd_reports_as_lost_still_counts(stage):
+    cluster = stage.cluster(relayed=True)
+    leader, (one, other) = cluster.leader(), cluster.followers()
+    series = f'Remote="{cluster.id_of(one):x}"}} 0'
+    cluster.refuse({(cluster.id_of(one), other.name)})
+    if not is_etcdpy(stage):
+        eventually(lambda: series in fetch(other.endpoint, "/metrics").text)
+    report = wait_for(stage, [leader.endpoint], {"broken-link"})
+    assert report["failures_survived"] == 1
+    assert finding(report, "broken-link")["text"] == (
+        f"{one.name} cannot connect to {other.name} at {other.peer_url}."
+    )
+    cluster.kill(leader)
+    eventually(lambda: stage.client(one).put("key", "value"))

@@ -142,7 +142,7 @@ def test_doctor_promises_exactly_what_holds(number, seed, candidate, reference, 
         outcomes = {victim.name: try_to_kill(troubles, victim) for victim in cluster.running()}
         print([one.__name__ for one in chosen], outcomes)  # noqa: T201  # shown if the test fails
         fatal = [one for one in cluster.running() if not outcomes[one.name][1]]
-        if not fatal and not troubles.dead and not troubles.hidden_dials():
+        if not fatal and not troubles.dead:
             troubles.apply_links()
             eventually(lambda: troubles.examine()["failures_survived"])
         if size == 3 and any(is_promised for is_promised, _ in outcomes.values()):

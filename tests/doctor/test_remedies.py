@@ -3,14 +3,13 @@
 import re
 import shlex
 import shutil
-from contextlib import ExitStack
 
 import pytest
 
 from etcdpy.client import Client, rpcs
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
-from tests.doctor.stage import IMPATIENT, Shared, Stage, finding, wait_for
+from tests.doctor.stage import IMPATIENT, finding, wait_for
 from tests.doctor.test_cluster_troubles import QUOTA
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.waiting import eventually
@@ -61,13 +60,6 @@ class Patient:
         shutil.move(directory, f"{directory}.old")
         self.cluster.own_flags[member.name] = [f"--join={survivor.url}"]
         self.cluster.launch(member)
-
-
-@pytest.fixture
-def own_stage(candidate, tmp_path, ctl):
-    """A stage for the remedies that only etcdpy has."""
-    with ExitStack() as stack:
-        yield Stage(Shared(candidate, tmp_path, stack), tmp_path, stack, ctl)
 
 
 @pytest.mark.external

@@ -254,6 +254,48 @@ def test_no_failure_is_promised_without_room_or_with_an_alarm_or_a_split():
     assert survived(status={"raftAppliedIndex": 8990}, contact=NO_READ) == 0
 
 
+def with_writable_bytes(members, by_id):
+    def changed(one):
+        metrics = replace(one.metrics, writable_bytes=by_id.get(one.id))
+        return replace(one, contact=replace(one.contact, metrics=metrics))
+
+    return map(changed, members)
+
+
+@pytest.mark.parametrize(
+    ("size", "missing", "writable", "survived"),
+    [
+        (3, "", {3: -1}, 0),  # in spite of free space, as when the next log segment does not fit
+        (3, "", {3: 10 * MB}, 1),
+        (5, "", {5: -1}, 1),
+        (5, "", {1: -1}, 1),
+        (5, "", {4: -1, 5: -1}, 0),
+        (5, "54", {5: -1}, 0),  # after a failure it reaches only two others, and raises NOSPACE
+        (5, "", {4: 10 * MB, 5: -1}, 0),  # it does not count on a peer that is nearly full
+        (5, "51 52 53 54 15 25 35 45", {5: -1}, 1),  # its alarm reaches no other member
+        (7, "", {7: -1}, 2),
+        (7, "76", {7: -1}, 1),
+    ],
+)
+def test_a_full_member_can_stop_a_cluster_that_has_a_quorum_without_it(size, missing, writable, survived):
+    found = report(*with_writable_bytes(linked(size, missing.split()), writable))
+    assert found.failures_survived == survived
+    full = [one.member_ids for one in found.findings if one.code == "volume-full"]
+    assert full == [(number,) for number, left in writable.items() if left < 0]
+
+
+def test_no_failure_is_promised_above_a_quota_that_only_the_metrics_report():
+    third = member(3, status={"dbSizeQuota": 0}, metrics={"quota_bytes": 20 * MB})
+    assert report(member(1), member(2), third).failures_survived is None
+
+
+def test_a_member_is_not_called_down_on_the_word_of_a_minority():
+    alone = member(1, contact=NO_READ, metrics={"connected_peers": frozenset()})
+    _, closed, hidden = report(alone, silent(2, Cause.CLOSED_PORT), silent(3, Cause.UNKNOWN_NAME)).findings
+    assert "is down. " in closed.text
+    assert "is down, or cannot be reached from here. " in hidden.text
+
+
 def test_a_split_gets_no_remedy_that_discards_a_side():
     forced = member(1, metrics={"connected_peers": frozenset()}, contact={"listed": listing(1)})
     others = [member(one, {"leader": 2}, {"connected_peers": frozenset({2, 3})}) for one in (2, 3)]

@@ -142,5 +142,5 @@ def _row(member: Member, quorum: Quorum) -> MemberRow:
         server="" if status is None else program + status.version,
         size_bytes=0 if status is None else status.dbSize,
         in_use_bytes=0 if status is None else status.dbSizeInUse,
-        quota_bytes=max(data.quota_bytes(member), 0),
+        quota_bytes=max(volumes.quota_bytes(member), 0),
     )

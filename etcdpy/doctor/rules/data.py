@@ -11,6 +11,7 @@ from etcdpy.doctor.report import Finding, Level, Unchecked
 from etcdpy.doctor.rules.identity import refused_members
 from etcdpy.doctor.rules.quorum import State, state_of
 from etcdpy.doctor.rules.timing import DAY_S
+from etcdpy.doctor.rules.volumes import quota_bytes
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.usage.advice import FULL_SHARE, LONG_TIMEOUT
 
@@ -100,13 +101,6 @@ def _different_data(text: str, by_value: Mapping[int, list[Member]]) -> Finding:
     has_majority = len(sides[0]) > len(sides[1])
     suspects = tuple(member.id for side in sides[has_majority:] for member in side)
     return Finding(Level.FAILING, "different-data", f"{text}: {names}.", _REPLACE, suspects)
-
-
-def quota_bytes(member: Member) -> int:
-    """Return a member's quota: 0 if it is unknown, negative if there is none."""
-    if member.status is not None and member.status.dbSizeQuota:
-        return member.status.dbSizeQuota
-    return 0 if member.metrics is None else member.metrics.quota_bytes
 
 
 def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:

@@ -80,7 +80,7 @@ def check_leaders(seen: Observations) -> Iterator[Finding | Unchecked]:
             "split-cluster",
             f"The cluster has {len(sides)} leaders, and each accepts writes: {groups}.",
             "Stop the clients, and do not reconnect the sides: each has writes that the other lacks. Save a "
-            "snapshot of each side, and copy the missing keys to the one that you keep. Remove "
+            "snapshot of each side, and copy the new and changed keys to the side that you keep. Remove "
             f"--force-new-cluster everywhere. {_KEEP_ONE}",
             tuple(one.member_id for side in sides[1:] for one in side),
         )

@@ -9,6 +9,8 @@ from __future__ import annotations
 from itertools import combinations
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.doctor.rules.volumes import can_replace_full_member
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
@@ -44,9 +46,20 @@ def is_isolated(member: Member, seen: Observations) -> bool:
     return any(one.metrics for one in others) and not any(is_linked(member, one) for one in others)
 
 
-def failures_survived(voters: Sequence[Member], leader_id: int, majority: int) -> int | None:
-    """Return how many of the voters may fail, whichever they are; None if unknown links decide about one."""
+def failures_survived(
+    voters: Sequence[Member], full: Sequence[Member], leader_id: int, majority: int
+) -> int | None:
+    """Return how many voters may fail, in any combination; None if that depends on an unknown link.
+
+    Args:
+        voters: the voters that can be part of a quorum.
+        full: the voters with a full volume. They do not help the quorum, but can stop all writes.
+    """
     links = {(one.id, other.id): is_linked(one, other) for one, other in combinations(voters, 2)}
+
+    def is_alarm_raised(running_ids: set[int]) -> bool:
+        running = [one for one in voters if one.id in running_ids]
+        return any(_raises_alarm(one, running, majority) for one in full)
 
     def survived(*, if_unknown: bool) -> int:
         neighbours: dict[int, set[int]] = {one.id: set() for one in voters}
@@ -58,9 +71,20 @@ def failures_survived(voters: Sequence[Member], leader_id: int, majority: int) -
             rests = [neighbours.keys() - set(failed) for failed in combinations(neighbours, count)]
             if not rests or not all(_can_write(rest, neighbours, leader_id, majority) for rest in rests):
                 return count - 1
+            if any(is_alarm_raised(rest) for rest in rests):
+                return count - 1
         return FAILURES_MAX
 
     return survived(if_unknown=False) or (None if survived(if_unknown=True) else 0)
+
+
+def _raises_alarm(full: Member, running: Sequence[Member], majority: int) -> bool:
+    """Return whether a member with a full volume raises NOSPACE because the quorum seems to need it.
+
+    The member decides by its own connections, so it does that even if the running voters have a quorum.
+    """
+    others = sum(bool(dials(full, one)) and can_replace_full_member(one) for one in running)
+    return others < majority and any(is_linked(full, one) for one in running)
 
 
 def _can_write(running: set[int], neighbours: dict[int, set[int]], leader_id: int, majority: int) -> bool:

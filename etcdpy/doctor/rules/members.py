@@ -8,11 +8,10 @@ from etcdpy.cluster.urls import BadUrl, Url
 from etcdpy.doctor.causes import Cause
 from etcdpy.doctor.report import Finding, Level, Unchecked
 from etcdpy.doctor.rules.backup import is_backup_learner
-from etcdpy.doctor.rules.data import quota_bytes
 from etcdpy.doctor.rules.identity import refused_members
 from etcdpy.doctor.rules.links import PEER_NETWORK, is_isolated
 from etcdpy.doctor.rules.quorum import State, entries_behind, find_quorum, state_of
-from etcdpy.doctor.rules.volumes import has_full_volume
+from etcdpy.doctor.rules.volumes import has_full_volume, quota_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -82,16 +81,22 @@ def _waiting(member: Member, seen: Observations) -> Finding:
 
 
 def _unstarted(member: Member, seen: Observations) -> Finding:
+    # Without one of these flags it would bootstrap a cluster of its own.
+    start = "Start it with that peer URL, and with --join or --initial-cluster-state=existing."
     if find_quorum(seen).is_confirmed:
-        remedy = f"Start it. If it is not needed, remove it for good: etcdpyctl member remove {member.id:x}"
+        remedy = f"{start} If it is not needed, remove it for good: etcdpyctl member remove {member.id:x}"
     else:
-        remedy = "Start it with that peer URL. Without a quorum it cannot be removed."
+        remedy = f"{start} Without a quorum it cannot be removed."
     text = f"was added at {','.join(member.peer_urls)} but has never started. It counts as a failed voter."
     return _warning(member, "unstarted-member", text, remedy)
 
 
 def _down(member: Member, url: str, failure: Failure, seen: Observations) -> Finding:
-    doubt = "" if any(one.metrics for one in seen.members) else ", or cannot be reached from here"
+    # Without a quorum, the members that respond may be the ones that are cut off.
+    is_certain = any(one.metrics for one in seen.members) and (
+        find_quorum(seen).is_confirmed or failure.cause is Cause.CLOSED_PORT
+    )
+    doubt = "" if is_certain else ", or cannot be reached from here"
     text = f"{member.label} ({member.id:x}) is down{doubt}. {url}: {failure.text}."
     remedy = _DOWN_REMEDIES.get(failure.cause, f"No member is connected to it. {failure.remedy}")
     if not member.is_learner:

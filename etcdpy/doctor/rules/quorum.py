@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.doctor.causes import Cause
 from etcdpy.doctor.rules.links import failures_survived, is_isolated, is_linked
-from etcdpy.doctor.rules.volumes import has_full_volume
+from etcdpy.doctor.rules.volumes import has_full_volume, quota_bytes
 
 if TYPE_CHECKING:
     from etcdpy.doctor.observations import Contact, Member, Observations
@@ -77,14 +77,14 @@ def find_quorum(seen: Observations) -> Quorum:
         and not any(map(_refuses_writes, own))
     ):
         able = [one for one in voters if _can_stand_in(one, leader_id, seen)]
-        survives = failures_survived(able, leader_id, majority)
+        survives = failures_survived(able, list(filter(has_full_volume, voters)), leader_id, majority)
     return Quorum(is_confirmed, len(voters), working, spare, leader_id, survives)
 
 
 def _refuses_writes(member: Member) -> bool:
     status = member.status
     return status is not None and (
-        any("alarm:" in error for error in status.errors) or 0 < status.dbSizeQuota <= status.dbSize
+        any("alarm:" in error for error in status.errors) or 0 < quota_bytes(member) <= status.dbSize
     )
 
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.doctor.metrics import SHARED_FLAGS
 from etcdpy.doctor.report import Finding, Level, Unchecked
 from etcdpy.doctor.rules.backup import is_backup_learner
-from etcdpy.doctor.rules.data import quota_bytes
+from etcdpy.doctor.rules.volumes import quota_bytes
 from etcdpy.durations import duration_text, parse_duration
 
 if TYPE_CHECKING:

@@ -2,25 +2,20 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.doctor.report import Finding, Level, Unchecked
 from etcdpy.proto.sizes import human_bytes
+from etcdpy.server.space.thresholds import PEER_BYTES_MIN, is_volume_low, reserve_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from etcdpy.doctor.observations import Member, Observations, Volume
 
-# As in the server: a volume is low below this share, unless LOW_QUOTAS quotas and PLENTY_BYTES still fit.
-LOW_SHARE: Final = 0.2
-LOW_QUOTAS: Final = 4
-PLENTY_BYTES: Final = 1 << 30
-# A member keeps this reserve for deletes and compactions. It is full if no large request fits beside that.
-RESERVE_SHARE: Final = 0.02
-RESERVE_BYTES_MIN: Final = 1 << 20
-RESERVE_BYTES_MAX: Final = 256 << 20
-REQUEST_BYTES: Final = 3 << 20
+# A volume is full if a request of this size, the default limit, no longer fits.
+REQUEST_BYTES: Final = 3 << 19
 _CONTENTS: Final = {"data": "database", "wal": "log"}
 _REMEDY: Final = (
     "Enlarge the volume, or remove other files from it. Never delete files in the data directory. A "
@@ -28,39 +23,53 @@ _REMEDY: Final = (
 )
 
 
+def quota_bytes(member: Member) -> int:
+    """Return a member's quota: 0 if it is unknown, negative if there is none."""
+    if member.status is not None and member.status.dbSizeQuota:
+        return member.status.dbSizeQuota
+    return 0 if member.metrics is None else member.metrics.quota_bytes
+
+
 def has_full_volume(member: Member) -> bool:
-    """Return whether further writes can end the member, or make it raise the alarm NOSPACE."""
-    return member.metrics is not None and any(map(_is_full, member.metrics.volumes))
+    """Return whether further writes can make the member exit, or raise the NOSPACE alarm."""
+    return _writable_bytes(member) < REQUEST_BYTES
 
 
-def _is_full(volume: Volume) -> bool:
-    reserve = min(max(RESERVE_SHARE * volume.size_bytes, RESERVE_BYTES_MIN), RESERVE_BYTES_MAX)
-    return volume.available_bytes < reserve + REQUEST_BYTES
+def can_replace_full_member(member: Member) -> bool:
+    """Return whether a peer with a full volume counts on this member for the quorum."""
+    return _writable_bytes(member) >= PEER_BYTES_MIN
+
+
+def _writable_bytes(member: Member) -> float:
+    """Return how many bytes of requests still fit on the member's volumes; infinite if it reports nothing.
+
+    Free space gives only an upper bound. The member also knows when its log needs the next segment, and how
+    much space its history must leave for a defragmentation.
+    """
+    if (metrics := member.metrics) is None:
+        return math.inf
+    # A request can grow the database by twice its size.
+    bounds = [(one.available_bytes - reserve_bytes(one.size_bytes)) / 2 for one in metrics.volumes]
+    reported = math.inf if metrics.writable_bytes is None else metrics.writable_bytes
+    return min([reported, *bounds])
 
 
 def check_volumes(seen: Observations) -> Iterator[Finding | Unchecked]:
-    """Report the volume of each member that has the least room, if it is low or full."""
+    """Report each member whose volumes are low or full, and name the volume with the least free space."""
     for member in seen.members:
         if (metrics := member.metrics) is None:
             continue
-        if not metrics.volumes:
-            yield Unchecked("the volume", "its free space is not reported", member.label)
-        enough = LOW_QUOTAS * metrics.quota_bytes + PLENTY_BYTES
+        volumes = sorted(metrics.volumes, key=lambda one: one.available_bytes)
         low = [
-            one
-            for one in metrics.volumes
-            if one.available_bytes < LOW_SHARE * one.size_bytes
-            and (metrics.quota_bytes < 0 or one.available_bytes < enough)
+            one for one in volumes if is_volume_low(one.size_bytes, one.available_bytes, metrics.quota_bytes)
         ]
-        if worst := min(filter(_is_full, metrics.volumes), key=_room, default=None):
-            text = f"{_describe(worst, member)} Further writes end this member, or stop all writes."
+        if not volumes:
+            yield Unchecked("the volume", "its free space is not reported", member.label)
+        elif has_full_volume(member):
+            text = f"{_describe(volumes[0], member)} Further writes can stop this member, or all writes."
             yield Finding(Level.WARNING, "volume-full", text, _REMEDY, (member.id,))
-        elif worst := min(low, key=_room, default=None):
-            yield Finding(Level.WARNING, "volume-low", _describe(worst, member), _REMEDY, (member.id,))
-
-
-def _room(volume: Volume) -> int:
-    return volume.available_bytes
+        elif low:
+            yield Finding(Level.WARNING, "volume-low", _describe(low[0], member), _REMEDY, (member.id,))
 
 
 def _describe(volume: Volume, member: Member) -> str:
