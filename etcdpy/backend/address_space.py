@@ -33,8 +33,8 @@ def fit_map(path: Path, map_bytes: int) -> int:
     available = limit - address_used_bytes() - FREE_BYTES_MIN
     if available < needed:
         raise BackendError(
-            f"cannot map {path}: the limit of address space is {limit // MIB} MiB, which is at least "
-            f"{(needed - available) // MIB + 1} MiB too little. Raise it (ulimit -v, or LimitAS of systemd)"
+            f"cannot map {path}: the address space limit is {limit // MIB} MiB, which is at least "
+            f"{(needed - available) // MIB + 1} MiB too low. Raise it (ulimit -v, or LimitAS of systemd)"
         )
     # A file that exceeds a third of the limit may still grow, using the space meant for the second map.
     wanted = max((limit - PROGRAM_BYTES) // 3, needed + file_bytes // 2)

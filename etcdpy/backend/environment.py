@@ -95,7 +95,7 @@ class Database:
         if is_out_of_address_space(error):
             remedy = "Raise that limit"
         return type(translated)(
-            f"{translated}. What was acknowledged is safe in the log. {remedy}, then restart this member."
+            f"{translated}. Acknowledged writes are safe in the log. {remedy}, then restart this member."
         )
 
     @property

@@ -65,7 +65,7 @@ def translate(error: lmdb.Error, path: Path) -> BackendError:
     if isinstance(error, _DAMAGED):
         return damaged(path, str(error))
     if is_out_of_address_space(error):
-        return BackendFull(f"{path} does not fit into the limit of address space, ulimit -v ({error})")
+        return BackendFull(f"{path} does not fit within the address space limit, ulimit -v ({error})")
     # LMDB reports a short write as an I/O error, so the free space is checked too.
     if isinstance(error, _FULL):
         kind = VolumeFull if isinstance(error, lmdb.DiskError) else BackendFull

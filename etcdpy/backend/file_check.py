@@ -94,7 +94,7 @@ class PageFile:
         while waiting:
             visits += 1
             if visits > self._pages:
-                raise BadPages("its list of free pages has no end")
+                raise BadPages("its list of free pages has a cycle")
             page = self._read(waiting.pop())
             _, _, flags, lower, _ = PAGE.unpack_from(page)
             if not flags & (BRANCH | LEAF) or lower > self.page_bytes:

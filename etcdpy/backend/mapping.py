@@ -50,7 +50,7 @@ class Mapping:
             number = ctypes.get_errno()
             raise OSError(
                 number,
-                f"cannot lock {self._path} in memory: {os.strerror(number)}. The limit of locked memory "
+                f"cannot lock {self._path} in memory: {os.strerror(number)}. The locked memory limit "
                 f"(ulimit -l, or LimitMEMLOCK of systemd) must be above its size, {size_bytes >> 10} KiB",
             )
         self._locked_bytes = size_bytes

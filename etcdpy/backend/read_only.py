@@ -170,5 +170,5 @@ class _TableCheck:
         self._unreported_pages += count
         page = self._data[number * self._page_bytes : (number + 1) * self._page_bytes]
         if _NUMBER.unpack_from(page)[0] != number:
-            raise BadPages(f"page {number} has another number")
+            raise BadPages(f"page {number} has the wrong page number")
         return page

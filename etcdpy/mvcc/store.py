@@ -282,7 +282,7 @@ class Store:
     def compact(self, revision: int) -> None:
         """Compact history before `revision`. Reads see it at once; `compactor.step` removes the records."""
         if revision <= self.compact_revision:
-            raise Compacted(f"revision {revision} is compacted already: {self.compact_revision}")
+            raise Compacted(f"revision {revision} is already compacted: {self.compact_revision}")
         if revision > self.revision:
             raise FutureRevision(f"revision {revision} is ahead of {self.revision}")
         self.compactor.schedule(revision)

@@ -230,9 +230,9 @@ def conf_state_from_pb(parsed: raft_pb2.ConfState) -> ConfState:
         not (voters | outgoing).isdisjoint(state.learners)
         or not set(state.learners_next) <= outgoing - voters
     ):
-        raise MalformedMessage(f"a member is voter and learner at once: {state}")
+        raise MalformedMessage(f"a member is both voter and learner: {state}")
     if (state.auto_leave or outgoing) and not (voters and outgoing):
-        raise MalformedMessage(f"half a joint configuration: {state}")
+        raise MalformedMessage(f"incomplete joint configuration: {state}")
     return state
 
 

@@ -49,7 +49,7 @@ def _change_one(tracker: ProgressTracker, changes: Sequence[ConfChangeSingle], l
 
 def _enter_joint(tracker: ProgressTracker, change: ConfChangeV2, last_index: int) -> None:
     if tracker.is_joint:
-        raise IllegalConfChange("the configuration is joint already")
+        raise IllegalConfChange("the configuration is already joint")
     if not tracker.voters:
         raise IllegalConfChange("a configuration without voters cannot become joint")
     tracker.voters_outgoing = set(tracker.voters)

@@ -67,9 +67,7 @@ def advise(report: UsageReport) -> list[Step]:
         needed_bytes = min(needed_bytes, 3 * _live_bytes(report) + WORTHWHILE_BYTES)
     needs_defragmentation = bool(steps) or database.size_bytes - needed_bytes > least_bytes
     if database.is_volume_full or (needs_defragmentation and not _has_room_for_copy(database, needed_bytes)):
-        text = (
-            "Free space on the member's volume, or enlarge it. Writes and a defragmentation need room there."
-        )
+        text = "Free space on the member's volume, or enlarge it. Writes and defragmentation both need it."
         steps.append(Step("enlarge-volume", text))
     if needs_defragmentation:
         steps.append(_defragmentation(report, needed_bytes))
@@ -93,7 +91,7 @@ def limitations(report: UsageReport) -> list[str]:
     if database.is_compacting:
         notes.append("A compaction ran during the scan, so the history is inexact. Run the scan again.")
     if report.prefixes[0].prefix:
-        notes.append("Keys outside the prefix are not counted, so the advice leaves out their history.")
+        notes.append("Keys outside the prefix are not counted, so the advice ignores their history.")
     return notes
 
 
@@ -154,10 +152,10 @@ def _defragmentation(report: UsageReport, needed_bytes: int) -> Step:
 def _more_space(report: UsageReport, quota: int) -> Step:
     if report.prefixes[0].prefix:
         return Step(
-            "scan-all", "The database is nearly full. Look at all keys to see what helps.", ("usage",)
+            "scan-all", "The database is nearly full. Scan all keys to get complete advice.", ("usage",)
         )
     if report.database.is_compacting:
-        return Step("scan-again", "See what is left when the running compaction has finished.", ("usage",))
+        return Step("scan-again", "Scan again after the running compaction has finished.", ("usage",))
     larger = 1 << (2 * max(quota, report.database.in_use_bytes) - 1).bit_length()
     reason = (
         "Because current values nearly fill the quota" if report.has_history else "If the database stays full"

@@ -19,7 +19,7 @@ DEPTH_MAX: Final = 64
 def check_request(request: UsageRequest) -> None:
     """Raise ValueError if a request is invalid."""
     if len(request.prefix) > NAME_BYTES_MAX:
-        raise ValueError(f"the prefix may have {NAME_BYTES_MAX} bytes at most")
+        raise ValueError(f"the prefix must be at most {NAME_BYTES_MAX} bytes")
     if not 0 < len(request.separator) <= NAME_BYTES_MAX:
         raise ValueError(f"the separator must have 1 to {NAME_BYTES_MAX} bytes")
     if not 0 <= request.depth <= DEPTH_MAX:

@@ -59,7 +59,7 @@ class MissingSnapshotRecord(WalError):
     """The log has no record of the requested snapshot, or its record has a different term."""
 
     def __init__(self, directory: Path, reason: str) -> None:
-        super().__init__(f"{directory}: {reason}. Open it at one of the snapshots that the log names.")
+        super().__init__(f"{directory}: {reason}. Open it at one of the snapshots recorded in the log.")
 
 
 class LockedDirectory(WalError):
@@ -81,8 +81,8 @@ class LogFailed(WalError):
 
     def __init__(self, path: Path, error: OSError) -> None:
         super().__init__(
-            f"{path}: the disk refused ({error}). No more entries are accepted; what was acknowledged "
-            "before is safe. Free some space or replace the disk, then restart this member."
+            f"{path}: write failed ({error}). No more entries are accepted; acknowledged writes "
+            "are safe. Free some space or replace the disk, then restart this member."
         )
 
 
@@ -95,7 +95,7 @@ class SnapshotFailed(WalError):
 
     def __init__(self, path: Path, error: OSError) -> None:
         super().__init__(
-            f"{path}: the disk refused ({error}). What was acknowledged is safe in the log. Free some space "
+            f"{path}: write failed ({error}). Acknowledged writes are safe in the log. Free some space "
             "or replace the disk, then restart this member."
         )
         self.lacks_room = error.errno in NO_ROOM

@@ -161,7 +161,7 @@ class RecordReader:
             return False
         size, end = read_sizes(offset, field)
         if end > len(data):
-            raise BadRecord(offset, f"the file ends at {len(data)}, before the record does at {end}")
+            raise BadRecord(offset, f"the file ends at {len(data)}, but the record ends at {end}")
         start = offset + FIELD_BYTES
         kind, crc, data_offset = read_head(data, start, size)
         body_end = start + size
@@ -216,7 +216,7 @@ def read_head(data: bytes, start: int, size: int) -> tuple[RecordKind, int, int]
             raise BadRecord(field, "the tags of kind and CRC are missing")
         kind = _KIND_BY_NUMBER.get(data[start + 1])
         if kind is None:
-            raise BadRecord(field, f"{data[start + 1]} is not a kind of record")
+            raise BadRecord(field, f"{data[start + 1]} is not a valid record kind")
         crc, offset = decode_varint(data, start + 3)
         data_bytes = 0
         if offset - start != size:
@@ -224,7 +224,7 @@ def read_head(data: bytes, start: int, size: int) -> tuple[RecordKind, int, int]
                 raise BadRecord(field, "the tag of the data is missing")
             data_bytes, offset = decode_varint(data, offset + 1)
     except (ValueError, IndexError):
-        raise BadRecord(field, "the head of a record does not end") from None
+        raise BadRecord(field, "the record header is incomplete or invalid") from None
     if data_bytes < 0 or offset - start + data_bytes != size:
         raise BadRecord(field, f"a record of {size} bytes with {data_bytes} bytes of data")
     return kind, crc, offset

@@ -175,7 +175,7 @@ class Recovery:
             else:
                 assert kind is RecordKind.CRC, f"no reader for {kind}"  # the scan has already verified it
         if head:
-            raise CorruptRecord(scan.path, scan.offset, "the segment does not have its first records")
+            raise CorruptRecord(scan.path, scan.offset, "the segment has no header records")
 
     def finish(self, directory: Path) -> Recovered:
         """Validate and return the recovered contents of the log."""
@@ -206,7 +206,7 @@ class Recovery:
             self.metadata = body
         elif body != self.metadata:
             raise self._corrupt(
-                "the metadata differs from that of an earlier segment: the segments are of two logs"
+                "the metadata differs from that of an earlier segment: the segments are from different logs"
             )
 
     def _read_entry(self, body: bytes) -> None:

@@ -53,11 +53,11 @@ def contiguous_end(names: Sequence[SegmentName]) -> Sequence[SegmentName]:
 def select_segments(directory: Path, names: Sequence[SegmentName], index: int) -> Sequence[SegmentName]:
     """Return the segments with all entries after `index`, from the last one that starts at or before it."""
     if not names:
-        raise MissingSegment(directory, "there is no log here")
+        raise MissingSegment(directory, "the directory contains no log")
     starts = [position for position, name in enumerate(names) if name.first_index <= index]
     if not starts:
         raise MissingSegment(
-            directory, f"the oldest segment is {names[0]}, too young for a log from index {index}"
+            directory, f"the oldest segment is {names[0]}, which starts after the required index {index}"
         )
     selected = names[starts[-1] :]
     for older, newer in pairwise(selected):

@@ -91,7 +91,7 @@ class SnapshotFiles:
             try:
                 snapshot = decode_snapshot(path, self._files.read(path))
                 if (snapshot.metadata.term, snapshot.metadata.index) != (term, index):
-                    raise CorruptSnapshot(path, "the snapshot has another term or index than the file name")
+                    raise CorruptSnapshot(path, "the term or index does not match the file name")
             except CorruptSnapshot:
                 self._files.rename(path, path.with_name(name + ".broken"))
             else:

@@ -271,7 +271,7 @@ def test_released_segments_are_purged_oldest_first(tmp_path: Path, writer_type: 
         assert [name[:16] for name in wal_names(tmp_path)] == ["0000000000000004", "0000000000000005"]
     assert snapshot_records(tmp_path) == [SnapshotRecord(20, 1, CONF_STATE)]
     assert len(reopen(tmp_path, SnapshotRecord(20, 1)).entries) == 2
-    with pytest.raises(MissingSegment, match="too young for a log from index 0"):
+    with pytest.raises(MissingSegment, match="starts after the required index 0"):
         Log.open(tmp_path, START)
 
 
@@ -284,7 +284,7 @@ def test_nothing_is_purged_with_a_limit_of_zero(tmp_path: Path, writer_type: Any
 
 
 def test_a_directory_without_a_log_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(MissingSegment, match="there is no log here"):
+    with pytest.raises(MissingSegment, match="the directory contains no log"):
         Log.open(tmp_path, START)
     assert snapshot_records(tmp_path) == []
 
