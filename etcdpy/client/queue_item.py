@@ -7,6 +7,7 @@ import copy
 import math
 import os
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import compare, op, rpcs
@@ -150,9 +151,9 @@ class BaseQueueItem(UniqueEntry):
         item = (await self._read(claim, op.get(self._keys.items + delivery.id))).kv
         if item is None:
             return True  # `_take` clears its slot
-        letter = encode_dead_letter(item.value, delivery.count - 1, "")
-        txn = op.txn(delivery.conditions, self._keys.bury(delivery, letter))
-        await self._repeat(claim, lambda: self._client._send(rpcs.TXN, txn.request, repeatable=True))
+        await self._repeat(
+            claim, lambda: self._bury(delivery, delivery.conditions, item.value, delivery.count - 1, "")
+        )
         return False
 
     async def _find_new(self, claim: Claim, state: QueueState) -> Delivery | None:
@@ -282,17 +283,32 @@ class BaseQueueItem(UniqueEntry):
 
     async def _record_failure(self, claim: Claim) -> None:
         """Delay or bury the item. The same transaction gives it up, so that a second copy does nothing."""
-        assert self._delivery is not None
-        if self._policy.is_exhausted(self._delivery.attempt):
-            letter = encode_dead_letter(self.value, self.deliveries, self._error)
-            writes = self._keys.bury(self._delivery, letter)
-        else:
-            delay_s = self._policy.delay_s(self._delivery.attempt)
-            until_ns = time.time_ns() + int(delay_s * 1e9)
-            lease = await self._client._grant(math.ceil(delay_s), 0)
-            writes = [self._keys.delay(self._delivery, until_ns, lease.ID)]
-        writes.append(op.delete(self._keys.owner(self._delivery)))
-        await self._client._run(op.txn(self._condition_of(claim), writes))
+        delivery, is_owner = self._delivery, self._condition_of(claim)
+        assert delivery is not None
+        if self._policy.is_exhausted(delivery.attempt):
+            await self._bury(delivery, [is_owner], self.value, self.deliveries, self._error)
+            return
+        delay_s = self._policy.delay_s(delivery.attempt)
+        until_ns = time.time_ns() + int(delay_s * 1e9)
+        lease = await self._client._grant(math.ceil(delay_s), 0)
+        writes = [self._keys.delay(delivery, until_ns, lease.ID), op.delete(self._keys.owner(delivery))]
+        await self._client._run(op.txn(is_owner, writes))
+
+    async def _bury(
+        self, delivery: Delivery, conditions: list[Compare], value: bytes, deliveries: int, error: str
+    ) -> None:
+        """Make an item a dead letter. The writes falsify the conditions, so a retry is harmless."""
+        keys, disown = self._keys, op.delete(self._keys.owner(delivery))
+        send = partial(self._client._send, rpcs.TXN, repeatable=True)
+        writes = keys.bury(delivery, encode_dead_letter(value, deliveries, error))
+        try:
+            await send(op.txn(conditions, [*writes, disown], keys.padding()).request)
+        except EtcdError as refusal:
+            # The client, a proxy and the server each report their size limit with another error.
+            if is_temporary(refusal):
+                raise
+            writes = keys.bury_in_slot(delivery, encode_dead_letter(b"", deliveries, error))
+            await send(op.txn(conditions, [*writes, disown]).request)
 
     def _deletions(self, claim: Claim) -> list[op.KeyOperation[object]]:
         deletions = super()._deletions(claim)

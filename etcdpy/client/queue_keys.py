@@ -8,6 +8,8 @@ Below `NAME.queue/` are the waiting line of the workers (see `unique_entry`) and
     slots/N/owner   exists while a worker has that item; it is attached to the worker's lease.
     slots/N/delay   the time, in nanoseconds since 1970, before which that item is not delivered again. It is
                     attached to a lease that ends no earlier.
+    slots/N/dead    marks that item as a dead letter that was too large to be written to `dead/ID`. It holds a
+                    dead letter without a value; the value stays in `items/ID`.
     attempts/N      an id, and how often workers with a retry policy have taken that item from slot N. Other
                     workers return a failed item at once, and would use up its deliveries within an outage.
     dead/ID         a dead letter (see `queue_retries`), in place of the item and its slot.
@@ -27,7 +29,7 @@ before the cursor: taking an item costs the same after 100,000 others.
 from __future__ import annotations
 
 import itertools
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import compare, op
@@ -44,6 +46,7 @@ if TYPE_CHECKING:
 # all keys in the range of a read, also of one with a limit.
 _SEARCH_REVISIONS: Final = (16, 2048)
 _REVISION_DIGITS: Final = 16
+_PADDING_BYTES: Final = 1024
 
 
 @dataclass(slots=True)
@@ -57,8 +60,10 @@ class QueueState:
     """By slot, its key `item`."""
     owned: set[bytes]
     """The slots that have an owner."""
-    delayed: dict[bytes, int]
+    delayed: dict[bytes, int] = field(default_factory=dict)
     """By slot, the end of its delay."""
+    dead: dict[bytes, KeyValue] = field(default_factory=dict)
+    """By item id, the key `dead` of the item's slot. These slots also count as owned."""
 
 
 @dataclass(slots=True)
@@ -107,14 +112,14 @@ class QueueKeys:
 
     # Finding the next item.
 
-    def read_state(self) -> op.KeyOperation[TxnResult]:
-        """Return the read whose result `state_from` takes."""
-        return op.txn((), [op.get(self.cursor), op.get(prefix(self._slots))])
+    def read_state(self, *others: op.KeyOperation[object]) -> op.KeyOperation[TxnResult]:
+        """Return the transaction that `state_from` parses, followed by `others` at the same revision."""
+        return op.txn((), [op.get(self.cursor), op.get(prefix(self._slots)), *others])
 
     def state_from(self, done: TxnResult) -> QueueState:
         """Return the state that `read_state` has read."""
-        cursor, slots = reads_of(done)
-        state = QueueState(done.header.revision, b"", 0, {}, set(), {})
+        cursor, slots, *_ = reads_of(done)
+        state = QueueState(done.header.revision, b"", 0, {}, set())
         if cursor.kv is not None:
             state.cursor, state.cursor_revision = cursor.kv.value, cursor.kv.mod_revision
         for kv in slots:
@@ -125,6 +130,10 @@ class QueueKeys:
                 state.delayed[slot] = int(kv.value)
             else:
                 state.owned.add(slot)
+        for kv in slots:
+            slot, _, kind = kv.key.removeprefix(self._slots).partition(b"/")
+            if kind == b"dead" and slot in state.delivered:
+                state.dead[state.delivered[slot].value] = kv
         return state
 
     def find_returned(self, state: QueueState, now_ns: int = 0) -> Delivery | None:
@@ -241,27 +250,56 @@ class QueueKeys:
             op.delete(self.attempts(delivery)),
         ]
 
+    def padding(self) -> op.KeyOperation[object]:
+        """Return a useless read that makes the request of `bury` larger than that of `revive`.
+
+        A server that accepts a dead letter then also accepts the request to retry it.
+        """
+        return op.get(self.dead + b"_" * (len(self.base) + _PADDING_BYTES))
+
+    def bury_in_slot(self, delivery: Delivery, letter: bytes) -> list[op.KeyOperation[object]]:
+        """Return the operations that mark an item as a dead letter without sending its value again."""
+        return [
+            op.put(self._slots + delivery.slot + b"/dead", letter),
+            op.put(self._slot(delivery), delivery.id),  # invalidates other workers' `Delivery` of this item
+            op.delete(self.attempts(delivery)),
+        ]
+
     def revive(self, letter: KeyValue, value: bytes) -> op.KeyOperation[TxnResult]:
         """Return a transaction that turns a dead letter into an item that was never delivered."""
         id = letter.key.removeprefix(self.dead)
+        return self._remove_letter(letter, [op.put(self.items + id, value), self._rewind(id)])
+
+    def revive_in_slot(self, id: bytes, marker: KeyValue) -> op.KeyOperation[TxnResult]:
+        """Return the transaction of `revive` for an item that `bury_in_slot` has marked."""
+        return self._remove_letter(marker, [_delete_slot_of(marker), self._rewind(id)])
+
+    def delete_in_slot(self, id: bytes, marker: KeyValue) -> op.KeyOperation[TxnResult]:
+        """Return a transaction that deletes an item that `bury_in_slot` has marked."""
+        return self._remove_letter(marker, [_delete_slot_of(marker), op.delete(self.items + id)])
+
+    def _remove_letter(
+        self, letter: KeyValue, writes: list[op.KeyOperation[object]]
+    ) -> op.KeyOperation[TxnResult]:
+        is_unchanged = compare.mod_revision(letter.key, "==", letter.mod_revision)
+        return op.txn(is_unchanged, [op.delete(letter.key), *writes])
+
+    def _rewind(self, id: bytes) -> op.KeyOperation[object]:
         # A worker may have read the item's former slot, and would skip it unless the cursor is rewritten.
         rewind = op.txn(
             compare.value(self.cursor, ">", id), op.put(self.cursor, id), op.put(self.cursor, None)
         )
-        return op.txn(
-            compare.mod_revision(letter.key, "==", letter.mod_revision),
-            [
-                op.delete(letter.key),
-                op.put(self.items + id, value),
-                op.txn(compare.exists(self.cursor), rewind),
-            ],
-        )
+        return op.txn(compare.exists(self.cursor), rewind)
 
     def _delay(self, delivery: Delivery) -> bytes:
         return self._slots + delivery.slot + b"/delay"
 
     def _slot(self, delivery: Delivery) -> bytes:
         return self._slots + delivery.slot + b"/item"
+
+
+def _delete_slot_of(marker: KeyValue) -> op.KeyOperation[object]:
+    return op.delete(marker.key.removesuffix(b"dead") + b"item")
 
 
 def reads_of(done: TxnResult) -> list[GetResult]:

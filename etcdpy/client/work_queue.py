@@ -6,13 +6,14 @@
 from __future__ import annotations
 
 import os
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import op, rpcs
 from etcdpy.client.errors import EtcdError, LeaseNotFound, NotSent
 from etcdpy.client.keys import Key, KeyRange, as_bytes, prefix
 from etcdpy.client.queue_item import AsyncQueueItem, QueueItem
-from etcdpy.client.queue_keys import QueueKeys
+from etcdpy.client.queue_keys import QueueKeys, reads_of
 from etcdpy.client.queue_retries import DeadLetter, RetryPolicy, decode_dead_letter
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, sync_or_async, sync_or_async_resource
 from etcdpy.client.unique_entry import recipe_prefix
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from etcdpy.client.lease import AsyncLease, Lease
+    from etcdpy.client.results import KeyValue
 
 # A server accepts 128 operations in a transaction by default, and a put needs some for itself.
 PUT_ITEMS_MAX: Final = 100
@@ -91,17 +93,26 @@ class BaseWorkQueue:
     @sync_or_async
     async def size(self) -> int:
         """Return the number of items that are not done, held and delayed ones included, dead letters not."""
-        return (await self._client._run(op.get(prefix(self._keys.items), count_only=True))).count
+        done = await self._client._run(
+            self._keys.read_state(op.get(prefix(self._keys.items), count_only=True))
+        )
+        size = reads_of(done)[-1].count
+        for id in self._keys.state_from(done).dead:  # an operator may have deleted their items
+            size -= (await self._client._run(op.get(self._keys.items + id, count_only=True))).count
+        return size
 
     @sync_or_async
     async def dead_letters(self) -> list[DeadLetter]:
         """Return the items that have used up `max_deliveries`, in the order in which they were put."""
         keys, letters = prefix(self._keys.dead), []
+        for id, marker in (await self._read_dead_in_slots()).items():
+            item = await self._client._run(op.get(self._keys.items + id))
+            letters.append(replace(decode_dead_letter(id, marker.value), value=item.value or b""))
         while True:
             page = await self._client._run(op.get(keys, limit=_PAGE_LETTERS))
             letters += [decode_dead_letter(kv.key.removeprefix(self._keys.dead), kv.value) for kv in page]
             if not page.more:
-                return letters
+                return sorted(letters, key=lambda letter: letter.id)
             keys = KeyRange(page.kvs[-1].key + b"\0", keys.end)
 
     @sync_or_async
@@ -114,22 +125,28 @@ class BaseWorkQueue:
         Returns:
             False if the queue has no such dead letter, for example because another client has retried it.
         """
-        found = (await self._client._run(op.get(self._dead_key(letter)))).kv
-        if found is None:
+        id = _id_of(letter)
+        if (found := (await self._client._run(op.get(self._keys.dead + id))).kv) is not None:
+            txn = self._keys.revive(found, decode_dead_letter(id, found.value).value)
+        elif (marker := (await self._read_dead_in_slots()).get(id)) is not None:
+            txn = self._keys.revive_in_slot(id, marker)
+        else:
             return False
-        value = decode_dead_letter(b"", found.value).value
-        return (await self._client._run(self._keys.revive(found, value))).succeeded
+        return (await self._client._run(txn)).succeeded
 
     @sync_or_async
     async def delete_dead_letter(self, letter: DeadLetter | str) -> bool:
         """Delete a dead letter for good. The argument and the result are those of `retry_dead_letter`."""
-        return (await self._client._run(op.delete(self._dead_key(letter)))).deleted == 1
+        id = _id_of(letter)
+        if (await self._client._run(op.delete(self._keys.dead + id))).deleted:
+            return True
+        marker = (await self._read_dead_in_slots()).get(id)
+        return (
+            marker is not None and (await self._client._run(self._keys.delete_in_slot(id, marker))).succeeded
+        )
 
-    def _dead_key(self, letter: object) -> bytes:
-        id = letter.id if isinstance(letter, DeadLetter) else letter
-        if not isinstance(id, str):
-            raise TypeError(f"`letter` is a `DeadLetter` or its id as str, not {type(letter).__name__}")
-        return self._keys.dead + id.encode()
+    async def _read_dead_in_slots(self) -> dict[bytes, KeyValue]:
+        return self._keys.state_from(await self._client._run(self._keys.read_state())).dead
 
     async def _put(self, values: list[bytes]) -> None:
         """Add items. After a timeout at one member, try each of the others."""
@@ -157,6 +174,13 @@ class BaseWorkQueue:
                     raise
             else:
                 return
+
+
+def _id_of(letter: object) -> bytes:
+    id = letter.id if isinstance(letter, DeadLetter) else letter
+    if not isinstance(id, str):
+        raise TypeError(f"`letter` is a `DeadLetter` or its id as str, not {type(letter).__name__}")
+    return id.encode()
 
 
 class WorkQueue(BaseWorkQueue, SyncMixin):

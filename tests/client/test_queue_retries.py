@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import bisect
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -10,7 +11,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.client import Closed, DeadLetter, prefix, queue_item, rpcs, waiting_line, work_queue
+from etcdpy.client import (
+    Client,
+    Closed,
+    DeadLetter,
+    EtcdError,
+    Settings,
+    prefix,
+    queue_item,
+    rpcs,
+    waiting_line,
+    work_queue,
+)
 from etcdpy.client.queue_keys import QueueKeys
 from etcdpy.client.queue_retries import RetryPolicy
 from tests.client.test_work_queue import (
@@ -100,6 +112,58 @@ def test_item_that_kills_its_workers_becomes_a_dead_letter(client):
         item = queue.get(0)
         revoke_unnoticed(client, item._claim.lease.id)
     assert (drain(queue), queue.dead_letters()) == ([b"good"], [DeadLetter(item.id, b"poison", 2, "")])
+
+
+@pytest.mark.parametrize("end", ["exception", "crash"])
+def test_largest_items_become_dead_letters_that_can_be_retried(either_servers, end):
+    with either_servers.single("--max-request-bytes=4000") as server, server.client() as client:
+        queue = client.queue("q", ttl=TTL_S, max_deliveries=1)
+
+        def is_refused(size):
+            try:
+                client.queue("p").put(b"x" * size)
+            except EtcdError:
+                return True
+            return False
+
+        largest = bisect.bisect_left(range(4000), True, key=is_refused) - 3  # request ids vary in length
+        values = [b"x" * (largest - less) for less in (0, 2000, 50, 100, 150, 200, 250, 1100, 1200)]
+        for value in values:
+            queue.put(value)
+            if end == "crash":
+                revoke_unnoticed(client, queue.get(0)._claim.lease.id)
+            else:
+                fail(queue)
+        queue.put("good")
+        assert (drain(queue), drain(client.queue("q")), queue.size()) == ([b"good"], [], 0)
+        letters = queue.dead_letters()
+        error = "" if end == "crash" else "ZeroDivisionError: no database"
+        assert [(one.value, one.deliveries, one.error) for one in letters] == [
+            (one, 1, error) for one in values
+        ]
+        assert [queue.delete_dead_letter(letters[0]) for _ in range(2)] == [True, False]
+        assert [queue.retry_dead_letter(one) for one in letters] == [False] + [True] * (len(values) - 1)
+        assert (queue.size(), drain(queue), queue.dead_letters()) == (len(values) - 1, values[1:], [])
+        assert client.get(prefix("q.queue/slots/")).count == 0
+
+
+def test_worker_buries_an_item_that_is_larger_than_its_own_requests(client, either_server):
+    """Meanwhile another worker has read that the item is free. It must not take the dead letter."""
+    queue = client.queue("q", ttl=TTL_S)
+    queue.put(b"x" * 3000)
+    with Client(either_server.endpoint, settings=Settings(max_request_bytes=2000)) as small:
+        limited = small.queue("q", ttl=TTL_S, max_deliveries=1)
+        revoke_unnoticed(client, limited.get(0)._claim.lease.id)
+
+        def bury_first(send):
+            assert drain(limited) == []
+            return send()
+
+        intercept(client, b"/owner", bury_first)
+        assert drain(queue) == []
+    assert ([len(one.value) for one in queue.dead_letters()], queue.size()) == ([3000], 0)
+    client.delete(prefix("q.queue/items/"))
+    assert queue.size() == 0
 
 
 def test_former_worker_cannot_bury_an_item(client):
