@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 # How often calls look for renewed files, and how often a failed handshake is examined.
 CHECK_INTERVAL_S: Final = 1.0
-# A replaced channel that cannot connect is closed after this time, when no call is about to use it any more.
+# The wait before a transport checks whether it can close a replaced channel.
 RETIRE_S: Final = 2.0
 _HANDSHAKE_FAILURE: Final = re.compile(r"(?i)\b(ssl|tls|tsi)[ _]|verification|peer name|empty address list")
 

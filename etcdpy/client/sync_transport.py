@@ -42,9 +42,15 @@ class SyncStream(Generic[Request, Response]):
     """A blocking call with a stream of requests and a stream of responses."""
 
     def __init__(
-        self, method: Any, metadata: Metadata, timeout: float | None, examine: Callable[[Any], Exception]
+        self,
+        method: Any,
+        metadata: Metadata,
+        timeout: float | None,
+        examine: Callable[[Any], Exception],
+        on_cancel: Callable[[], None] = lambda: None,
     ) -> None:
         self._examine = examine
+        self._on_cancel = on_cancel
         self._outgoing: queue.SimpleQueue[Request | None] = queue.SimpleQueue()
         self._must_abort = False
         self._call = method(self._requests(), metadata=metadata, timeout=timeout)
@@ -73,6 +79,7 @@ class SyncStream(Generic[Request, Response]):
         # grpcio's thread still waits for the next request. None ends it.
         self._outgoing.put(None)
         forks.running_calls.discard(self)
+        self._on_cancel()
 
 
 class SyncCondition:
@@ -102,6 +109,8 @@ class SyncTransport:
         self._channels: dict[Endpoint, grpc.Channel] = {}
         self._methods: dict[tuple[str, Any], Any] = {}
         """By the endpoint's text, which is quicker to hash than the endpoint, and the RPC."""
+        self._calls: dict[object, str] = {}
+        """For each call in progress, the text of its endpoint."""
         self._closing = threading.Event()
         self._lock = forks.new_lock()
         self._callbacks: dict[threading.Thread, float] = {}
@@ -112,7 +121,7 @@ class SyncTransport:
         """Leave the parent's channels alone. The next call opens a new one."""
         forks.abandon(*self._channels.values(), *self._retired, self._routes)
         self._routes, self._retired = Routes(self._settings), []
-        self._channels, self._methods, self._callbacks = {}, {}, {}
+        self._channels, self._methods, self._callbacks, self._calls = {}, {}, {}, {}
         if not self._closing.is_set():
             self._closing = threading.Event()
 
@@ -124,12 +133,15 @@ class SyncTransport:
         timeout: float | None,
         metadata: Metadata,
     ) -> Response:
-        method = self._method(endpoint, rpc, "unary_unary")
+        call_id = self._begin_call(endpoint)
         try:
+            method = self._method(endpoint, rpc, "unary_unary")
             return cast("Response", method(request, timeout=timeout, metadata=metadata))
         except grpc.RpcError as error:
             if not self._has_found_tunnel(endpoint, error):
                 raise self._routes.explain(endpoint, error) from None
+        finally:
+            self._end_call(call_id)
         return await self.send(endpoint, rpc, request, timeout, metadata)  # the request was not sent
 
     async def receive(
@@ -140,17 +152,19 @@ class SyncTransport:
         timeout: float | None,
         metadata: Metadata,
     ) -> AsyncIterator[Response]:
-        call = self._method(endpoint, rpc, "unary_stream")(request, timeout=timeout, metadata=metadata)
-        pid = os.getpid()
-        forks.running_calls.add(call)
+        call_id, call, pid = self._begin_call(endpoint), None, os.getpid()
         try:
+            call = self._method(endpoint, rpc, "unary_stream")(request, timeout=timeout, metadata=metadata)
+            forks.running_calls.add(call)
             for response in call:
                 yield response
                 forks.check_owner(pid)
         except grpc.RpcError as error:
             raise self._examine(endpoint, error) from None
         finally:
-            forks.cancel_call(call, pid)
+            self._end_call(call_id)
+            if call is not None:
+                forks.cancel_call(call, pid)
 
     async def open_stream(
         self,
@@ -160,8 +174,13 @@ class SyncTransport:
         timeout: float | None = None,
     ) -> SyncStream[Request, Response]:
         _report_unprepared_gevent()
-        method = self._method(endpoint, rpc, "stream_stream")
-        return SyncStream(method, metadata, timeout, partial(self._examine, endpoint))
+        end_call = partial(self._end_call, self._begin_call(endpoint))
+        try:
+            method = self._method(endpoint, rpc, "stream_stream")
+            return SyncStream(method, metadata, timeout, partial(self._examine, endpoint), end_call)
+        except BaseException:
+            end_call()
+            raise
 
     def retire(self, endpoint: Endpoint) -> None:
         self._routes.mark_outdated(endpoint)
@@ -231,20 +250,30 @@ class SyncTransport:
             for endpoint in self._routes.take_outdated() & self._channels.keys():
                 self._retired.append(self._channels.pop(endpoint))
                 self._methods = {key: one for key, one in self._methods.items() if key[0] != endpoint.text}
-                self.run_in_background(self._close_if_failing(self._retired[-1]), "retire")
+                calls = [one for one, text in self._calls.copy().items() if text == endpoint.text]
+                self.run_in_background(self._close_after_calls(self._retired[-1], calls), "retire")
 
-    async def _close_if_failing(self, channel: Any) -> None:
-        """Keep a retired channel from dialing again and again."""
-        await self.sleep(RETIRE_S)
+    async def _close_after_calls(self, channel: grpc.Channel, calls: list[object]) -> None:
+        """Close a retired channel once these calls have ended. It would otherwise reconnect forever."""
+        while not self._closing.is_set() and any(one in self._calls for one in calls):
+            await self.sleep(RETIRE_S)
         with self._lock:
-            if channel in self._retired and _is_failing(channel):
+            if channel in self._retired:
                 self._retired.remove(channel)
                 channel.close()
 
-    def _method(self, endpoint: Endpoint, rpc: Any, shape: str) -> Any:
+    def _begin_call(self, endpoint: Endpoint) -> object:
+        """Return an id for `_end_call`. Call this before `_method`, so that the channel stays open."""
         forks.reset_if_forked()
         if time.monotonic() >= self._routes.check_at:
             self._retire_outdated()
+        self._calls[call_id := object()] = endpoint.text
+        return call_id
+
+    def _end_call(self, call_id: object) -> None:
+        self._calls.pop(call_id, None)
+
+    def _method(self, endpoint: Endpoint, rpc: Any, shape: str) -> Any:
         method = self._methods.get((endpoint.text, rpc))
         if method is None:
             with self._lock:
@@ -273,14 +302,6 @@ class SyncTransport:
                 if self.on_channel is not None:
                     self.on_channel()
             return channel
-
-
-def _is_failing(channel: Any) -> bool:
-    """Return whether a channel cannot connect. Only `grpc.aio` has a public way that starts no thread."""
-    while channel is not None and not hasattr(channel, "check_connectivity_state"):
-        channel = getattr(channel, "_channel", None)  # each interceptor adds a wrapper
-    failing = grpc.ChannelConnectivity.TRANSIENT_FAILURE.value[0]
-    return channel is not None and bool(channel.check_connectivity_state(False) == failing)
 
 
 def _report_unprepared_gevent() -> None:

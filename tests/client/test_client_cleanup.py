@@ -10,7 +10,9 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING
 from unittest.mock import Mock
 
-from etcdpy.client import AsyncClient, Client
+import pytest
+
+from etcdpy.client import AsyncClient, Client, sync_transport
 from etcdpy.client.async_transport import AsyncCondition, AsyncStream
 from tests.support.waiting import eventually, wait_until
 
@@ -30,6 +32,23 @@ def test_closed_client_leaves_no_thread(server: Etcd) -> None:
             if number < INTERRUPTIONS:
                 server.restart()
     eventually(lambda: threading.active_count() <= before)
+
+
+def test_retired_channel_is_closed_after_its_last_call(shared_server: Etcd, monkeypatch) -> None:
+    monkeypatch.setattr(sync_transport, "RETIRE_S", 0.001)
+    with Client(shared_server.endpoint) as client:
+        transport, endpoint = client._transport, client._caller.current_endpoint
+        with client.watch("k") as watch:
+            channel, stream = transport._channels[endpoint], client._watch_stream._stream
+            transport.retire(endpoint)
+            for _ in range(10):
+                client.put("k", "v")
+                watch.next_batch(TIMEOUT_S)
+            assert (transport._retired, client._watch_stream._stream) == ([channel], stream)
+            assert list(client.stream("k"))
+        eventually(lambda: not transport._retired and not transport._calls)
+        with pytest.raises(ValueError, match=r"(?i)closed"):
+            channel.unary_unary("/etcdserverpb.KV/Range")(b"")
 
 
 def test_closed_client_leaves_no_task(server: Etcd) -> None:
