@@ -307,7 +307,7 @@ class Follower:
                     await self._caller.transport.sleep(BUSY_PAUSE_S)
             if time.monotonic() >= check_at:
                 await session.check_member()
-                await session.check_silence(lambda: len(self.snapshot._entries()))
+                await session.check_silence(self.snapshot._entries)
                 check_at = time.monotonic() + session.check_interval_s
 
     def _is_behind(self, limit: float = math.inf) -> bool:

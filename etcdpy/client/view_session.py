@@ -8,6 +8,7 @@ a compaction could hit.
 
 from __future__ import annotations
 
+import bisect
 import math
 import re
 import time
@@ -33,7 +34,7 @@ from etcdpy.client.watch_stream import Stage, WatchStream
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from etcdpy.client.caller import Caller
     from etcdpy.client.keys import Keys
@@ -50,8 +51,9 @@ _ORDERED_PROGRESS_SINCE: Final = {(3, 4): 31, (3, 5): 13}
 _CHECK_INTERVAL_S_MIN: Final = 0.05
 # Events that are older than this end the session. A new list is quicker than a backlog that keeps growing.
 LAG_S_MAX: Final = 2.0
-# A comparison with the store makes the member read all keys of the view. The pause before the next one is a
-# multiple of its duration, up to a limit.
+# Keys per comparison with the store. The member reads each of them, so a larger view is compared in slices.
+COMPARISON_KEYS_MAX: Final = 2500
+# The pause between two comparisons is at least this multiple of their duration, up to a limit.
 COMPARISON_PAUSE_FACTOR: Final = 50
 COMPARISON_PAUSE_S_MAX: Final = 60.0
 
@@ -109,6 +111,12 @@ class Session:
         self._has_new_events = False
         self._compared_revision = 0
         self._compare_at = 0.0
+        self._sorted_keys: list[bytes] | None = None
+        """The view's keys, cached for comparisons until the next event."""
+        self._slice_start: bytes | None = None
+        """The first key of the next comparison; None to begin a new pass over the view."""
+        self._pass_revision = 0
+        """The cluster's revision when the current pass began."""
         self._watch = stream.add(
             pb.WatchCreateRequest(key=self._key, range_end=self._range_end, fragment=True)
         )
@@ -137,6 +145,7 @@ class Session:
         self._check_revision(pages[0].header.revision)
         self._due, self._is_before_due = (0, math.inf), False
         self._changed_revision = self._compared_revision = pages[0].header.revision
+        self._sorted_keys = None
         return pages
 
     async def next_batches(self, timeout: float) -> list[ReceivedBatch]:
@@ -151,7 +160,7 @@ class Session:
                 batches.append(batch)
                 if batch.events:
                     self._changed_revision = max(self._changed_revision, batch.revision)
-                    self._has_new_events = True
+                    self._has_new_events, self._sorted_keys = True, None
         if batches:
             self._check_lag(batches[-1])
             self._newest.revision = max(self._newest.revision, batches[-1].revision)
@@ -189,18 +198,26 @@ class Session:
             self._due = (header.revision, time.monotonic() + LAG_S_MAX)
         return header.revision
 
-    async def check_silence(self, count_keys: Callable[[], int]) -> None:
+    async def check_silence(self, list_keys: Callable[[], Iterable[bytes]]) -> None:
         """Raise an error if keys have changed and the watch delivers nothing. Call it after `check_member`.
 
         Args:
-            count_keys: returns the number of keys after all batches that `next_batches` has returned.
+            list_keys: returns the view's keys after all batches that `next_batches` has returned.
         """
         is_silent, self._has_new_events = not self._has_new_events, False
         began = time.monotonic()
         if not is_silent or self._newest.revision <= self._compared_revision or began < self._compare_at:
             return
+        if self._sorted_keys is None:
+            self._sorted_keys = sorted(list_keys())
+        count, next_start = _slice(self._sorted_keys, self._slice_start)
         # A write has a later revision. Deletions alone lower the count, which ignores filter and limit.
-        request = pb.RangeRequest(key=self._key, range_end=self._range_end, keys_only=True, limit=1)
+        request = pb.RangeRequest(
+            key=self._slice_start or self._key,
+            range_end=next_start or self._range_end,
+            keys_only=True,
+            limit=1,
+        )
         request.min_mod_revision = self._changed_revision + 1
         endpoint, watch = self.stream.endpoint.text, self._watch
         found = await self._caller.call(
@@ -208,8 +225,12 @@ class Session:
         )
         pause_s = min((time.monotonic() - began) * COMPARISON_PAUSE_FACTOR, COMPARISON_PAUSE_S_MAX)
         self._compare_at = began + pause_s
-        if not found.kvs and found.count == count_keys():
-            self._compared_revision = found.header.revision
+        if not found.kvs and found.count == count:
+            if self._slice_start is None:
+                self._pass_revision = found.header.revision
+            if next_start is None:
+                self._compared_revision = self._pass_revision
+            self._slice_start = next_start
         elif not await watch.changed.wait_for(
             lambda: any(batch.events for batch in watch.batches) or not self.is_alive, LAG_S_MAX
         ):
@@ -293,3 +314,10 @@ class Session:
             text = f"the cluster has gone back from revision {self._newest.revision} to {revision}"
             raise Unavailable(text, grpc.StatusCode.UNAVAILABLE)
         self._newest.revision = revision
+
+
+def _slice(keys: list[bytes], start: bytes | None) -> tuple[int, bytes | None]:
+    """Return the number of keys in the slice at `start`, and the start of the next slice if there is one."""
+    first = 0 if start is None else bisect.bisect_left(keys, start)
+    end = min(first + COMPARISON_KEYS_MAX, len(keys))
+    return end - first, keys[end] if end < len(keys) else None

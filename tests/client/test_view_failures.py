@@ -228,6 +228,36 @@ def test_quiet_view_in_a_busy_cluster_keeps_its_watch(either_server, monkeypatch
         assert view._follower._session is session
 
 
+@pytest.mark.parametrize(
+    "change", [op.put("0", ""), op.delete("2"), op.put("3+", ""), op.put("9", "")], ids=range(4)
+)
+def test_large_view_is_compared_in_slices(either_server, monkeypatch, change):
+    monkeypatch.setattr(view_session, "LAG_S_MAX", 0.05)
+    monkeypatch.setattr(view_session, "COMPARISON_PAUSE_FACTOR", 0)
+    monkeypatch.setattr(view_session, "COMPARISON_KEYS_MAX", 2)
+    monkeypatch.setattr(view_session, "_CHECK_INTERVAL_S_MIN", 0.005)
+    with either_server.client(timeout=WAIT_S) as client:
+        client.delete(prefix("large/"))
+        client._caller.settings = replace(client._caller.settings, keepalive_time=0.01)  # not for the channel
+        large, counts = client.namespace("large/"), []
+        large.txn(then=[op.put(key, "old") for key in "12345"])
+        call = large._caller.call
+
+        async def record_comparisons(rpc, request, **options):
+            response = await call(rpc, request, **options)
+            counts.extend([response.count] if getattr(request, "min_mod_revision", 0) else [])
+            return response
+
+        large._caller.call = record_comparisons
+        view = large.view(prefix(""))
+        session, revision = view._follower._session, client.put("other", "").header.revision
+        eventually(lambda: session._compared_revision == revision)
+        assert counts == [2, 2, 1]
+        session.stream._handle_events = lambda *_: None
+        large.run(change)
+        eventually(lambda: view == stored(large, prefix("")))
+
+
 def test_list_and_watch_come_from_one_cluster(shared_server, server):
     """The client moves to an endpoint of another cluster between the watch and the list."""
     with server.client() as other, shared_server.client() as first:
