@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import etcdpy
-from etcdpy.client import Settings
+from etcdpy.client import AsyncClient, Settings
 from etcdpy.client.settings import SettingsArguments
 from tests.support.groups import needs
 
@@ -44,6 +44,23 @@ async def main(client: AsyncClient, blocking: Client) -> None:
     texts: list[str] = list((await client.view("k", decode=json.loads, text_keys=True)).keys())
     others: list[str] = list(plain.keys())  # wrong
 """
+# Both checkers require an `await` by default only for the exact type `Coroutine`, which has no `async with`.
+UNUSED_CALLS = [
+    "watch('k')",
+    "view('k')",
+    "lease(5)",
+    "keep_alive(1)",
+    "discover('s')",
+    "register('s', 'a')",
+    "queue('q').get()",
+]
+UNUSED = """\
+# mypy: enable-error-code="unused-awaitable"
+# pyright: reportUnusedCallResult=true
+from etcdpy.client import AsyncClient
+
+async def main(client: AsyncClient) -> None:
+""" + "".join(f"    client.{call}  # wrong\n" for call in UNUSED_CALLS)
 CHECKERS = {
     "mypy": ["--strict", "--config-file=", "--follow-imports=silent"],
     "pyright": ["--pythonpath", sys.executable],
@@ -69,7 +86,8 @@ def installed(name):
 
 @pytest.mark.parametrize("checker", [installed(name) for name in CHECKERS])
 def test_examples_are_accepted_and_mistakes_are_not(checker, tmp_path):
-    files = {f"page_{name}.py": GIVEN + code for name, code in programs() if code} | {"mistakes.py": MISTAKES}
+    files = {f"page_{name}.py": GIVEN + code for name, code in programs() if code}
+    files |= {"mistakes.py": MISTAKES, "unused.py": UNUSED}
     assert len(files) > 20
     for name, code in files.items():
         (tmp_path / name).write_text(code)
@@ -77,8 +95,19 @@ def test_examples_are_accepted_and_mistakes_are_not(checker, tmp_path):
     command = [sys.executable, "-m", checker, *CHECKERS[checker], *files]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     found = set(re.findall(r"(\w+\.py):(\d+)(?::|:\d+ -) error", done.stdout))
-    wrong = [number for number, line in enumerate(MISTAKES.splitlines(), 1) if line.endswith("# wrong")]
-    assert found == {("mistakes.py", str(number)) for number in wrong}, done.stdout + done.stderr
+    wrong = {
+        (name, str(number))
+        for name, code in files.items()
+        for number, line in enumerate(code.splitlines(), 1)
+        if line.endswith("# wrong")
+    }
+    assert found == wrong, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("call", UNUSED_CALLS)
+def test_python_warns_of_a_resource_that_is_not_awaited(call):
+    with pytest.warns(RuntimeWarning, match="was never awaited"):
+        eval(f"client.{call} and None", {"client": AsyncClient()})
 
 
 def test_type_checkers_know_every_setting():
