@@ -225,6 +225,11 @@ def test_cluster_is_recovered_from_one_volume_and_from_a_backup(project: Clone) 
     project.run("\n".join(start))
     project.check_members()
 
+    project.run("head -c 9000 backup.db >truncated.db")
+    running = project.starts()
+    assert "is truncated" in project.attempt(restore.replace("backup.db", "truncated.db")).stderr
+    assert project.starts() == running
+
     project.run(restore)
     project.check_members()
 
