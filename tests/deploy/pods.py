@@ -126,8 +126,8 @@ class Pod:
 
 
 @contextlib.contextmanager
-def prepared_pods(directory: Path) -> Iterator[list[Pod]]:
-    made = [Pod(f"etcd-{number}", f"127.0.83.{number + 1}", directory) for number in range(PODS)]
+def prepared_pods(directory: Path, count: int = PODS) -> Iterator[list[Pod]]:
+    made = [Pod(f"etcd-{number}", f"127.0.83.{number + 1}", directory) for number in range(count)]
     write_hosts(directory, made, made[2].address)
     write_certificates(directory / "pki")
     subprocess.run([ETCDPYUTL, "link", directory / "bin"], check=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import subprocess
 from typing import TYPE_CHECKING
 
 import pytest
@@ -11,7 +12,7 @@ from etcdpy.backup.encryption import generate_identity
 from etcdpy.client import Client, Tls
 from tests.backup import drill
 from tests.deploy.manifests import DEPLOY, objects
-from tests.deploy.pods import CONTAINER, NEEDS_MOUNTS, Pod, prepared_pods, write_hosts
+from tests.deploy.pods import CONTAINER, NEEDS_MOUNTS, PODS, Pod, prepared_pods, write_hosts
 from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
@@ -25,8 +26,8 @@ NO_POD = "127.0.83.100"
 
 
 @pytest.fixture
-def pods(tmp_path: Path) -> Iterator[list[Pod]]:
-    with prepared_pods(tmp_path) as made:
+def pods(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[list[Pod]]:
+    with prepared_pods(tmp_path, getattr(request, "param", PODS)) as made:
         yield made
 
 
@@ -158,6 +159,58 @@ def test_cluster_is_recovered_from_a_fourth_pod(
     eventually(lambda: all(pod.probe("readinessProbe").status == 200 for pod in lost), 90)
     assert len(client.member_list()) == 4
     assert client.get("greeting").value == b"hello"
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("pods", [5], indirect=True)
+def test_five_pods_with_authentication_are_recovered_from_two_survivors(
+    pods: list[Pod], client: Client, tmp_path: Path
+) -> None:
+    """The steps of recover.md, with its commands for `kubectl exec`."""
+    first, stale, third, fourth, survivor = pods
+    page = (DEPLOY.parent / "docs/operate/recover.md").read_text()
+    status, _, add, promotion = re.findall(r"kubectl -n etcd exec \S+ -- (.*)", page)
+    variables = {"ETCD_INITIAL_CLUSTER_STATE": "existing", "ETCD_JOIN_PASSWORD": "secret"}
+
+    def run(pod: Pod, command: str) -> str:
+        done = subprocess.run(
+            ["sh", "-c", f"{pod.exec_prefix()} {command}"], capture_output=True, text=True, check=False
+        )
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    for pod in (fourth, survivor):
+        announce(client, pod)
+        pod.start()
+        promote(client, pod)
+    for arguments in ("user add root:secret", "user grant-role root root", "auth enable"):
+        run(first, f"etcdctl {arguments}")
+    eventually(lambda: "hello" in run(first, "etcdctl --user=root:secret get greeting"))
+    for pod in (first, third, fourth):
+        pod.lose_data()
+    write_hosts(tmp_path, pods, NO_POD)
+    for pod in (first, third, fourth):
+        pod.start(ETCDCTL_COMMAND_TIMEOUT="1s", **variables)
+    assert "RAFT INDEX" in run(stale, status)
+
+    (survivor.data / "data/force-new-cluster").touch()
+    survivor.stop()
+    survivor.start(**variables)
+    survivor.wait_ready()
+    write_hosts(tmp_path, pods, survivor.address)
+    stale.lose_data()
+    stale.start(**variables)
+    eventually(lambda: all(pod.probe("readinessProbe").status == 200 for pod in pods[:3]), 90)
+
+    fourth.wait()
+    ids = []
+    eventually(lambda: ids.extend(re.findall(r"(\w+) added", run(first, f"{add} --user=root:secret"))) or ids)
+    fourth.start(**variables)
+    eventually(lambda: run(first, f"{promotion.replace('ID', ids[0])} --user=root:secret"))
+    fourth.wait_ready()
+    assert run(first, "etcdctl --user=root:secret member list").count(", started, ") == 5
+    assert "hello" in run(first, "etcdctl --user=root:secret get greeting")
 
 
 @pytest.mark.slow
