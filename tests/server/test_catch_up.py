@@ -3,6 +3,7 @@
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.background import raft_snapshots
 from tests.server.three_members import ThreeMembers
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
@@ -34,6 +35,27 @@ def test_old_entries_leave_the_memory_of_members_that_write_little():
     written = leader.node.last_index
     cluster.run_for(1)
     assert all(one.node.first_index > written for one in cluster.processes)
+
+
+def test_entries_that_left_the_memory_count_towards_the_next_snapshot(monkeypatch):
+    """Otherwise slow writes of large values fill the volume, and the memory of the next start."""
+    monkeypatch.setattr(raft_snapshots, "LOG_BYTES_MAX", 10_000)
+    cluster = ThreeMembers(snapshot_count=10_000, max_wals=0)
+    leader = cluster.elect()
+    for _ in range(6):
+        cluster.propose(leader, "put", pb.PutRequest(key=b"key", value=bytes(2_500)))
+        cluster.run_for(0.6)
+    assert all(one.runtime.storage.snapshot_index > 0 for one in cluster.processes)
+
+
+def test_evicting_entries_does_not_dump_the_store(monkeypatch):
+    cluster = ThreeMembers(snapshot_count=10_000, max_wals=0)
+    leader = cluster.elect()
+    monkeypatch.setattr(leader.member.state.extension, "snapshot_data", lambda: pytest.fail("dumped"))
+    cluster.propose(leader, "put", pb.PutRequest(key=b"key"))
+    written = leader.node.last_index
+    cluster.run_for(1)
+    assert leader.node.first_index > written
 
 
 def test_a_leader_keeps_old_entries_for_a_follower_and_its_successor_reads_them_from_disk():

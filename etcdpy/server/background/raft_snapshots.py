@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from etcdpy.proto.raft_pb2 import Snapshot
@@ -49,7 +50,10 @@ class RaftSnapshots:
         is_large = node.log_bytes >= self._limits.aging_log_bytes_min
         if is_large and end >= node.first_index and node.has_compacted_entries:
             self._register_snapshot()
+            size_before = node.log_bytes
             self._compact(end)
+            # Evicted entries still fill the WAL, and a restart loads all entries after the saved snapshot.
+            self._snapshot_at_bytes -= size_before - node.log_bytes
 
     def maybe_snapshot(self) -> None:
         """Start a snapshot if enough entries or bytes have been applied since the last one.
@@ -96,14 +100,18 @@ class RaftSnapshots:
     def _snapshot(self) -> None:
         """Flush the backend, then write a raft snapshot of the flushed state and truncate the log."""
         self._is_snapshotting, self._is_wanted_for_space = True, False
-        encoded = Snapshot.FromString(raft_codec.encode_snapshot(self._register_snapshot()))
-        self._member.state.backend.flush(lambda error: self._flushed(encoded, error))
+        state = self._member.state
+        snapshot = replace(self._register_snapshot(), data=state.extension.snapshot_data())
+        encoded = Snapshot.FromString(raft_codec.encode_snapshot(snapshot))
+        state.backend.flush(lambda error: self._flushed(encoded, error))
 
     def _register_snapshot(self) -> RaftSnapshot:
-        """Give raft a snapshot of the applied state, without which it cannot compact. Nothing is saved."""
+        """Give Raft a snapshot of the applied state, without which it cannot compact. Nothing is saved.
+
+        It has no data: a large v2 store is slow to dump, and `SnapshotSender` supplies it for followers.
+        """
         member, node = self._member, self._member.node
-        data = member.state.extension.snapshot_data()
-        return node.create_snapshot(member.applied_index, node.conf_state, data)
+        return node.create_snapshot(member.applied_index, node.conf_state)
 
     def _flushed(self, snapshot: Snapshot, error: BackendError | None) -> None:
         if error is None:
