@@ -15,6 +15,7 @@ from etcdpy.http2 import ErrorCode
 from etcdpy.metrics import exposition
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.rpc.grpc.backpressure import (
+    NARROW_WINDOW_BYTES,
     REQUEST_TOO_SLOW,
     STALL_S,
     WRITE_BYTES_MAX,
@@ -22,7 +23,6 @@ from etcdpy.rpc.grpc.backpressure import (
     Client,
     Need,
 )
-from etcdpy.rpc.grpc.http2_calls import NARROW_WINDOW_BYTES
 from etcdpy.rpc.port.connection import TURN_WRITE_BYTES_MAX
 from etcdpy.rpc.port.listeners import FIRST_WINDOW_BYTES
 from etcdpy.rpc.port.overload_report import Reason
@@ -364,6 +364,24 @@ async def test_flood_of_writes_waits_in_order_and_others_pass_it(tmp_path):
         own = [key for key in proposed_keys(member) if key != b"other"]
         assert own == [b"p%04d" % number for number in range(1500) if number != 1400]
         assert not scene.shared.writers
+
+
+@run_async
+async def test_flood_of_small_writes_does_not_keep_out_a_large_one(tmp_path):
+    async with small_port(tmp_path, request_bytes_total_max=16 * MIB) as scene:
+        member, peer = scene.member, await open_peer(scene.url)
+        member.delays_responses = True
+        for _ in range(1200):
+            peer.send_request(PUT, pb.PutRequest(key=b"p", value=bytes(4000)).SerializeToString())
+        await wait_until(lambda: len(member.proposals) + scene.shared.waiting_calls(Need.WRITE) == 1200)
+        options = [("grpc.enable_http_proxy", 0)]
+        async with grpc.aio.insecure_channel(scene.url.removeprefix("http://"), options) as channel:
+            put = channel.unary_unary(PUT, pb.PutRequest.SerializeToString)
+            call = put(pb.PutRequest(key=b"other", value=bytes(100_000)))
+            await wait_until(lambda: b"other" in proposed_keys(member))
+            await wait_until(lambda: member.release() or len(member.proposals) == 1201)
+            member.release()
+            await call
 
 
 @run_async

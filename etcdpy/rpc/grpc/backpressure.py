@@ -53,6 +53,9 @@ WRITE_OVERHEAD_BYTES: Final = 4096
 FIRST_REPLY_BYTES: Final = 128 * 1024
 # Large requests of one connection that are being received or wait to be proposed.
 RECEIVING_BYTES_MAX: Final = 8 << 20
+# The stream window while there is a backlog of requests. A request up to this size arrives without being
+# admitted, so it is not counted as receiving: a flood of them would keep everybody's larger requests out.
+NARROW_WINDOW_BYTES: Final = 4096
 # While others wait for the memory, a client has this long to read some of a response or to send a request.
 STALL_S: Final = 15.0
 
@@ -91,7 +94,7 @@ class Client(Lane):
         running_reads: the number of large reads that have a step scheduled.
         write_bytes: the cost of the proposals that are not applied yet.
         reply_bytes: the expected size of the next write's response.
-        receiving_bytes: large requests that are being received, and writes that wait.
+        receiving_bytes: large requests that are being received or wait to be proposed.
         waiting: the waiting calls in the order of their arrival.
     """
 
@@ -176,7 +179,7 @@ class Client(Lane):
             self.shared.waiting_clients += 1
         self.waiting[need].append(Waiter(call, size, resume))
         self.shared.waits[need] += 1
-        if need is Need.WRITE:
+        if need is Need.WRITE and size > NARROW_WINDOW_BYTES:
             self.add_receiving(size)
 
     def read_in_turn(
@@ -236,7 +239,7 @@ class Client(Lane):
         else:
             del self.waiting[need]
             self.shared.waiting_clients -= 1
-        if need is Need.WRITE:
+        if need is Need.WRITE and waiter.size > NARROW_WINDOW_BYTES:
             self.add_receiving(-waiter.size)
         return waiter
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.http2 import ErrorCode, PreparedHeaders, prepare_headers
-from etcdpy.rpc.grpc.backpressure import SMALL_BYTES, Client, Need
+from etcdpy.rpc.grpc.backpressure import NARROW_WINDOW_BYTES, SMALL_BYTES, Client, Need
 from etcdpy.rpc.grpc.call import Call
 from etcdpy.rpc.grpc.call_metrics import UNCOUNTED
 from etcdpy.rpc.grpc.errors import (
@@ -43,7 +43,6 @@ LARGE_REPLY_BYTES: Final = 16 * 1024
 # While a connection has more bytes of requests than this, its streams get the narrow window. The window of
 # the connection is still returned, so small requests pass, and the others wait in the client.
 REQUEST_BACKLOG_BYTES: Final = 8 << 20
-NARROW_WINDOW_BYTES: Final = 4096
 # Messages of one request that are handled in one step of the scheduler.
 MESSAGES_PER_STEP: Final = 8
 _PREPARED_FAILURES_MAX: Final = 512
