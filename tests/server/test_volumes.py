@@ -12,6 +12,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import Message, MessageType, Snapshot
 from etcdpy.server.errors import NoRoomToDelete, NoSpace
 from etcdpy.server.space.actions import Action
+from etcdpy.server.space.history_limit import HistoryLimit
 from etcdpy.server.space.own_alarm import Cause
 from tests.server.space_cluster import SpaceCluster, count, logged
 from tests.server.three_members import TICK_S, disk
@@ -212,6 +213,23 @@ def test_history_leaves_a_third_of_the_volume_to_the_defragmentation(keys: int, 
     cluster.compact()
     cluster.run_for(6)
     assert not cluster.alarms()
+
+
+def test_the_alarm_for_history_stays_after_a_restart_while_the_history_is_counted(monkeypatch) -> None:
+    cluster = SpaceCluster()
+    for process in cluster.processes:
+        process.machine.volumes = dict.fromkeys(("snap", "wal"), Volume(1, 12 * MB, 12 * MB))
+    for number in range(25):
+        cluster.put(b"key%d" % (number % 3), bytes(400_000))
+    cluster.run_for(5)
+    alarms = cluster.alarms()
+    assert alarms
+    with monkeypatch.context() as slow:
+        slow.setattr(HistoryLimit, "_step", lambda _: False)  # the count makes no progress
+        for process in list(cluster.processes):
+            cluster.restart(process)
+        cluster.run_for(10)
+    assert cluster.alarms() == alarms
 
 
 @pytest.mark.parametrize(("quota", "warnings"), [(600 * MB, 0), (700 * MB, 1)])

@@ -33,20 +33,27 @@ def database_bytes_max(volume_bytes: int, log_bytes: int) -> int:
 
 
 class HistoryLimit:
-    """Measures the history size, in scheduler steps, once the database is large relative to its volume."""
+    """Measures the history size, in scheduler steps, once the database is large relative to its volume.
+
+    Attributes:
+        is_known: False until the history has been counted after a start or a compaction.
+    """
 
     def __init__(self, member: Member) -> None:
         self._member = member
         self._search: HistorySearch | None = None
         self._job: Job | None = None
-        self._is_running = False
+        self._is_running = self._is_counted = False
+        self.is_known = True
 
     def room_bytes(self, volume_bytes: int, log_bytes: int) -> int | None:
         """Return by how many bytes the database may still grow, or None if the limit does not apply."""
         backend, limit = self._member.state.backend, database_bytes_max(volume_bytes, log_bytes)
         if volume_bytes < VOLUME_SEGMENTS_MIN * log_bytes or backend.size_bytes < MEASURE_SHARE * limit:
+            self.is_known = True
             return None
         history, live = self._measure(volume_bytes), backend.live_bytes
+        self.is_known = self._is_counted
         if history < HISTORY_SHARE_MIN * live or live - history > COPY_SHARE * volume_bytes:
             return None
         return limit - backend.size_in_use_bytes
@@ -56,6 +63,7 @@ class HistoryLimit:
         store, search = self._member.state.store, self._search
         if search is None or not search.is_for(store):
             search = self._search = HistorySearch(store, volume_bytes)
+            self._is_counted = False
         elif not self._is_running and search.last_revision < store.revision:
             search.extend()
         else:
@@ -70,4 +78,5 @@ class HistoryLimit:
         member, search = self._member, self._search
         assert search is not None, "no search has begun"
         self._is_running = search.is_for(member.state.store) and search.step(member.scheduler.rows_max)
+        self._is_counted = self._is_counted or not self._is_running
         return self._is_running

@@ -150,7 +150,7 @@ class VolumeMonitor:
         """Whether the volumes have enough room for writes to resume without raising the alarm again."""
         size = self.by_name[DATA].size_bytes if DATA in self.by_name else 0
         margin = min(max(RESUME_SHARE * size, RESUME_BYTES_MIN), RESUME_BYTES_MAX)
-        return self.writable_bytes is None or self.writable_bytes >= margin
+        return self._history_limit.is_known and (self.writable_bytes is None or self.writable_bytes >= margin)
 
     @property
     def has_room_for_copy(self) -> bool:
