@@ -266,7 +266,7 @@ METRICS: Mapping[str, tuple[str, str]] = {
         "Age of the oldest change that is not known to be restorable from the archive; 0 without one.",
     ),
     "etcdpy_backup_uploader": ("gauge", "Whether this member writes the archive. 1 if it does, 0 otherwise."),
-    # Metrics of earlier releases, which etcd 3.7 does not have.
+    # Metrics kept from earlier releases. etcd 3.7 does not have them.
     "etcd_debugging_mvcc_range_total": ("counter", "Deprecated: use etcd_mvcc_range_total."),
     "etcd_debugging_store_reads_total": ("counter", "Deprecated: always 0. Use /v2/stats/store."),
     "etcd_debugging_store_writes_total": ("counter", "Deprecated: always 0. Use /v2/stats/store."),
@@ -274,7 +274,7 @@ METRICS: Mapping[str, tuple[str, str]] = {
 
 
 def family(name: str) -> Family:
-    """Return a metric without series."""
+    """Return an empty metric family for a name in `METRICS`."""
     kind, text = METRICS[name]
     return Family(name, kind, text)
 

@@ -1,8 +1,8 @@
-"""The Prometheus metrics of a member: all of etcd's metrics except those of connections.
+"""A member's Prometheus metrics: all of etcd's metrics except the connection metrics.
 
-The values are collected for each scrape, which takes about as long as a hundred requests. etcd has metrics
-for steps that this member does not have, such as rebalancing pages. They have the right count and a duration
-of zero.
+The values are collected on each scrape, which takes about as long as a hundred requests. Some etcd metrics
+time steps that etcdpy does not have, such as page rebalancing. Those are reported with the right count and a
+duration of zero.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ def _identity(member: Member) -> Iterator[Family]:
 
 
 def _flags(member: Member) -> Family:
-    """Return the flags that matter to `doctor`, wherever they were set. A CA file requires certificates."""
+    """Return the effective values of the flags that `doctor` checks. A CA file implies cert auth."""
     config = member.config
     return _labelled(
         "etcdpy_flags_info",
@@ -178,7 +178,7 @@ def _requests(member: Member) -> Iterator[Family]:
 
 
 def _go_name(kind: str) -> str:
-    """Return the name of a field of InternalRaftRequest as Go writes it."""
+    """Convert an InternalRaftRequest field name to its Go name (CamelCase)."""
     return "".join(word.capitalize() for word in kind.split("_"))
 
 
@@ -217,7 +217,7 @@ def _compaction(member: Member, unix_s: float) -> Iterator[Family]:
 def _watching(member: Member) -> Iterator[Family]:
     hub, prefix = member.state.hub, "etcd_debugging_mvcc_"
     yield single(prefix + "events_total", hub.delivered_events)
-    # A slow watcher stores a revision, not events.
+    # Always 0: a slow watcher stores only its revision, not pending events.
     yield single(prefix + "pending_events_total", 0)
     yield single(prefix + "watch_stream_total", hub.streams)
     yield single(prefix + "watcher_total", hub.synced_watchers + hub.slow_watchers)
@@ -301,7 +301,7 @@ def _old_store() -> Iterator[Family]:
 
 
 def _deprecated(member: Member) -> Iterator[Family]:
-    """Yield the metrics of earlier releases, with the series that they had."""
+    """Yield the metrics kept from earlier releases, with their original series."""
     yield single("etcd_debugging_mvcc_range_total", member.state.store.metrics.ranges)
     for name, actions in (
         ("reads_total", ("get", "getRecursive")),

@@ -1,13 +1,15 @@
-"""Watches the free space on the volumes of the database and the log.
+"""Monitors the free space on the volumes that hold the database and the WAL.
 
-If the other members have a quorum, a member with a full volume ends: a NOSPACE alarm would stop the writes of
-a cluster that works. If the quorum needs it, it raises the alarm in time, so that reads go on. All members
-then refuse writes before they propose them, because entries that fail when applied still fill its log.
+If the other members have a quorum, a member with a full volume exits, because a NOSPACE alarm would block
+writes in a healthy cluster. If the quorum depends on the member, it raises the alarm before the volume is
+full, so that reads continue. All members then reject writes before proposing them, because entries that fail
+at apply time would still fill its WAL.
 
-Deletes and compactions continue during an alarm, but need room too. A delete that is too large is refused,
-and a compaction takes smaller steps. If the database cannot be written all the same, see `WaitingFlush`.
+Deletes and compactions continue during an alarm, but they need space too. A delete that is too large is
+rejected, and a compaction takes smaller steps. `WaitingFlush` handles the case where the database still
+cannot be written.
 
-Before any of that, the log gives up its old files. `HistoryLimit` keeps room for a defragmentation.
+Before any of this happens, old WAL segments are removed. `HistoryLimit` reserves space for a defragmentation.
 """
 
 from __future__ import annotations
@@ -42,43 +44,47 @@ if TYPE_CHECKING:
     from etcdpy.server.space.reports import PeerSpace, SpaceReport
 
 DATA, WAL = "data", "wal"
-# The warning is repeated after this time, and whenever half of the rest is gone.
+# Repeat the warning at this interval, and whenever the free space has halved.
 WARNING_S = 600.0
 # The share of the last log segment that is reserved for deletes and compactions during an alarm.
 LOG_RESERVE_SHARE = 1 / 16
-# A defragmentation leaves room for the next segment when this share of the current one is left.
+# Once less than this fraction of the current WAL segment is left, a defragmentation must leave space for the
+# next segment.
 NEXT_SEGMENT_SHARE = 0.25
-# A request adds up to this multiple of its size to the database file.
+# A request grows the database file by at most this multiple of its size.
 FILE_FACTOR = 2
 PEERS_CHECK_S = 2.0
-# The quorum must have depended on this member for so long, because connections take a moment after a start.
+# How long the quorum must depend on this member before it counts as needed. Peers take a moment to connect
+# after startup.
 NEEDED_S_MIN = 2.0
-# A delete may take this share of the room, because its compaction needs some too. A few keys always may go.
+# A delete may use this fraction of the free space, because compacting it later needs space too. Deletes of up
+# to `DELETE_KEYS_MIN` keys are always allowed.
 DELETE_SHARE = 0.5
 DELETE_KEYS_MIN = 100
-# With plenty of room, and this much for each key of the store, deletes are not estimated.
+# Deletes are not estimated while free space is ample and exceeds this many bytes per key in the store.
 AMPLE_KEY_BYTES = 1000
-# Removing a record copies up to two pages, and LMDB reuses the old ones only some flushes later.
+# Space needed to remove one record. It copies up to two pages, and LMDB reuses the old pages only several
+# flushes later.
 REMOVAL_BYTES = 8 * 4096
 REMOVALS_MIN = 16
-# The log is trimmed when a copy of the database would leave room for fewer than this many segments.
+# The WAL is trimmed when a copy of the database would leave space for fewer than this many segments.
 FREE_SEGMENTS_MIN = 2.5
-# The smallest volume has room for two segments, and for a quarter of its size and the copy of that.
+# Minimum volume size in WAL segments: two segments, plus a database of a quarter of the volume and its copy.
 VOLUME_SEGMENTS_MIN = 4
-# After an alarm, writes resume when requests of this share of the volume fit.
+# After an alarm, writes resume once the writable bytes reach this fraction of the volume.
 RESUME_SHARE = 0.01
 RESUME_BYTES_MIN = 2 << 20
 RESUME_BYTES_MAX = 64 << 20
 
 
 class VolumeMonitor:
-    """Reports volumes that fill up, keeps defragmentations from filling them, and stops writes in time.
+    """Warns about low disk space, limits defragmentations, and blocks writes before a volume is full.
 
     Attributes:
         by_name: the volumes whose size is known.
-        writable_bytes: the size of the requests for which there is room, None if there is plenty.
+        writable_bytes: how many request bytes still fit, or None if free space is ample.
         removals_max: how many records a compaction may remove between two flushes.
-        needs_log_trimmed: whether the log should keep only the files that are needed.
+        needs_log_trimmed: whether the WAL should keep only the segments that are still needed.
     """
 
     def __init__(
@@ -105,12 +111,12 @@ class VolumeMonitor:
         self._history_limit = HistoryLimit(member)
         self._are_sizes_checked = False
         self._waiting_flush = WaitingFlush(member)
-        self._warnings: dict[str, tuple[float, int]] = {}  # time and free space of the last one
-        self._copy_gives_way = False  # whether a running defragmentation fails before room is missing
+        self._warnings: dict[str, tuple[float, int]] = {}  # (time, free bytes) at each volume's last warning
+        self._copy_gives_way = False  # whether a running defragmentation aborts before the volume fills
         self._needed_since: float | None = None
         self._is_needed = False
-        self._peers_due_at: float | None = 0.0  # None while they are asked
-        # For each other member, the size of this member's file at which that one has no room either.
+        self._peers_due_at: float | None = 0.0  # None while peer reports are being fetched
+        # For each peer, the size of this member's database file at which that peer runs out of space.
         self._peer_limits: dict[int, int] = {}
         self._full_peers: list[int] = []
 
@@ -147,19 +153,19 @@ class VolumeMonitor:
 
     @property
     def has_room_to_resume(self) -> bool:
-        """Whether the volumes have enough room for writes to resume without raising the alarm again."""
+        """Whether the volumes have enough free space to resume writes without raising the alarm again."""
         size = self.by_name[DATA].size_bytes if DATA in self.by_name else 0
         margin = min(max(RESUME_SHARE * size, RESUME_BYTES_MIN), RESUME_BYTES_MAX)
         return self._history_limit.is_known and (self.writable_bytes is None or self.writable_bytes >= margin)
 
     @property
     def has_room_for_copy(self) -> bool:
-        """Whether a defragmentation would fit now."""
+        """Whether there is enough free space for a defragmentation now."""
         data = self.by_name.get(DATA)
         return data is not None and data.available_bytes > self._member.state.backend.defragmented_bytes
 
     def admit(self, request: SizedRequest) -> bool:
-        """Return whether there is room for a new request. If not, propose the alarm."""
+        """Return whether there is enough disk space for a new request. If not, propose the alarm."""
         size, writable = estimate_size(request), self.writable_bytes
         if not size:
             return True
@@ -168,7 +174,7 @@ class VolumeMonitor:
         if not self._is_needed:
             return True
         if writable is not None and writable < size:
-            writable = self._measure()  # earlier requests may have needed less than their estimates
+            writable = self._measure()  # earlier requests may have used less than estimated
         if writable is None:
             return True
         if writable < size and not self._copy_gives_way:
@@ -190,20 +196,23 @@ class VolumeMonitor:
         self._measure()  # a flush may have ended since the last tick
         keys_max = int(DELETE_SHARE * self._room_for_changes()) // key_bytes
         if keys > keys_max and self._is_needed_for_quorum(keys * key_bytes):
-            # Half of the limit is recommended, because the room shrinks during the first deletes.
+            # Recommend half of the limit, because the first deletes reduce the free space.
             raise NoRoomToDelete(max(keys_max // 2, DELETE_KEYS_MIN))
 
     def _room_for_changes(self) -> int:
-        """Return the free bytes in the file and on its volume, with the reserve, after the next flushes."""
+        """Return the free bytes in the database file and on its volume once pending writes are flushed.
+
+        The reserve counts as free.
+        """
         backend, data = self._member.state.backend, self.by_name.get(DATA)
         if data is None or backend.lack_of_room is not None:
             return 0
         return data.available_bytes + backend.size_bytes - backend.size_in_use_bytes - backend.growth_bytes
 
     def _measure(self) -> int | None:
-        """Look up the volumes. Set and return `writable_bytes`, which is negative when the reserve is in use.
+        """Measure the volumes, then set and return `writable_bytes` (negative if the reserve is in use).
 
-        Also set how much a defragmentation has to leave free.
+        Also set how much space a defragmentation must leave free.
         """
         found = {name: self._volume_of(directory) for name, directory in self._directories.items()}
         self.by_name = {name: volume for name, volume in found.items() if volume is not None}
@@ -223,13 +232,13 @@ class VolumeMonitor:
             backend.keep_free(PLENTY_BYTES // 2)
             self.writable_bytes = None
             return None
-        # Free pages replace a part of the reserve, so that writes can continue after a compaction.
+        # Count free pages toward the reserve, so that writes can continue after a compaction.
         compacted = backend.quota_bytes - backend.live_bytes
         reserve -= min(backend.size_bytes - backend.size_in_use_bytes, compacted, reserve // 2)
         pending = member.pending_bytes
         unwritten = backend.growth_bytes + FILE_FACTOR * pending
         room = data.available_bytes - reserve - unwritten
-        # After a full segment the next one is being made, and may already be missing from the free space.
+        # If the segment is full, the next one is being allocated and may already count as used space.
         log_room = (left if left > 0 else segment) - pending - int(LOG_RESERVE_SHARE * segment)
         if is_shared:
             writable = max(min(room // FILE_FACTOR, log_room), (room - segment) // (FILE_FACTOR + 1))
@@ -248,7 +257,7 @@ class VolumeMonitor:
         return writable
 
     def _check_sizes(self, data: Volume, wal: Volume) -> None:
-        """Set `needs_log_trimmed`. The first time, also warn if a volume is too small for this member."""
+        """Set `needs_log_trimmed`. On the first call, also warn if a volume is too small."""
         member, segment = self._member, self._storage.segment_room[1]
         is_shared, quota = data.device == wal.device, member.state.quota.limit_bytes
         copy = min(member.state.backend.size_bytes, COPY_SHARE * data.size_bytes) if is_shared else 0
@@ -279,7 +288,7 @@ class VolumeMonitor:
             free = volume.available_bytes
             is_low = is_volume_low(volume.size_bytes, free, quota)
             if name == WAL and is_low and DATA in self.by_name and self.by_name[DATA].device == volume.device:
-                continue  # reported as the volume of the database
+                continue  # already reported as the database volume
             if not is_low and (name != WAL or free >= segment):
                 continue
             warned_at, warned_free = self._warnings.get(name, (now - WARNING_S, 0))
@@ -304,15 +313,15 @@ class VolumeMonitor:
         self._full_peers = [member_id for member_id, limit in self._peer_limits.items() if limit < size]
 
     def _is_peer_full(self) -> bool:
-        """Return whether another member has raised the alarm, and has no room for refused entries."""
+        """Return whether a peer has raised the alarm and lacks the space to log even rejected entries."""
         active = self._member.state.alarms.active
         return bool(active) and any((NOSPACE, member_id) in active for member_id in self._full_peers)
 
     def _is_needed_for_quorum(self, growth_bytes: int = 0) -> bool:
-        """Return whether the voters that are connected and have room would be too few without this one.
+        """Return whether the other connected voters that have free space are too few for a quorum.
 
         Args:
-            growth_bytes: what the files of all members are about to grow by.
+            growth_bytes: the expected growth of every member's database file.
         """
         member = self._member
         voters, size = member.node.conf_state.voters, member.state.backend.size_bytes + growth_bytes
