@@ -215,23 +215,26 @@ METRICS: Mapping[str, tuple[str, str]] = {
     ),
     "etcdpy_event_loop_delay_seconds": (
         "histogram",
-        "How late the event loop has run the timer of heartbeats.",
+        "Delay of the heartbeat timer on the event loop.",
     ),
-    "etcdpy_flags_info": ("gauge", "1, with the flags that `etcdpyctl doctor` checks as labels."),
-    "etcdpy_history_info": ("gauge", "1, with the history id as a label. Absent if the member has none."),
+    "etcdpy_flags_info": ("gauge", "Always 1. The labels hold the flags that `etcdpyctl doctor` checks."),
+    "etcdpy_history_info": ("gauge", "Always 1, labeled with the history ID. Absent if there is none."),
     "etcdpy_history_mismatch": ("gauge", "1 for each peer that is refused because of its history id."),
-    "etcdpy_log_lines_dropped_total": ("counter", "Log lines that a blocked or failed output has lost."),
+    "etcdpy_log_lines_dropped_total": (
+        "counter",
+        "Log lines dropped because an output was blocked or failed.",
+    ),
     "etcdpy_maintenance_actions_total": (
         "counter",
-        "Actions that the member has taken by itself to keep its space.",
+        "Number of automatic space maintenance actions.",
     ),
     "etcdpy_scheduler_backlog": (
         "gauge",
-        "Calls, entries, leases, watchers, revisions or hashes that wait for long work of this kind.",
+        "Items (RPCs, entries, leases, watchers, revisions or hashes) queued for this kind of work.",
     ),
     "etcdpy_scheduler_busy_seconds_total": (
         "counter",
-        "Time that the event loop has spent on long work of this kind.",
+        "Event loop time spent on this kind of long-running work.",
     ),
     "etcdpy_volume_available_bytes": ("gauge", "Free space on the volume of the database or of the log."),
     "etcdpy_volume_size_bytes": ("gauge", "Size of the volume of the database or of the log."),
@@ -241,29 +244,38 @@ METRICS: Mapping[str, tuple[str, str]] = {
     ),
     "etcdpy_backup_protection_lost": (
         "gauge",
-        "1 for each flag of the backup that was forgotten or is empty.",
+        "1 for each backup flag that was dropped or is empty.",
     ),
     # Only with --backup-url.
     "etcdpy_backup_archived_index": ("gauge", "Index up to which all changes are known to be archived."),
     "etcdpy_backup_archived_revision": ("gauge", "Newest revision that is known to be archived."),
-    "etcdpy_backup_damaged": ("gauge", "1 from finding a missing or damaged file until a base replaces it."),
+    "etcdpy_backup_damaged": (
+        "gauge",
+        "1 if a missing or damaged file was found and no base snapshot has replaced it yet.",
+    ),
     "etcdpy_backup_failures_total": ("counter", "Number of failed attempts to read or write the archive."),
     "etcdpy_backup_gaps_total": ("counter", "Number of gaps in the archive that this member has closed."),
-    "etcdpy_backup_last_base_timestamp_seconds": ("gauge", "Time of the newest known base; 0 without one."),
+    "etcdpy_backup_last_base_timestamp_seconds": (
+        "gauge",
+        "Time of the newest known base snapshot; 0 if there is none.",
+    ),
     "etcdpy_backup_last_check_timestamp_seconds": (
         "gauge",
-        "When the files' sizes were checked; 0 if never.",
+        "When the file sizes were last checked; 0 if never.",
     ),
-    "etcdpy_backup_last_damage_timestamp_seconds": ("gauge", "When files were last found lost; 0 if never."),
+    "etcdpy_backup_last_damage_timestamp_seconds": (
+        "gauge",
+        "When missing or damaged files were last found; 0 if never.",
+    ),
     "etcdpy_backup_last_full_read_timestamp_seconds": (
         "gauge",
-        "When all needed files were read; 0 if never.",
+        "When all needed files were last read; 0 if never.",
     ),
     "etcdpy_backup_last_gap_timestamp_seconds": ("gauge", "When this member last closed a gap; 0 if never."),
-    "etcdpy_backup_pruning_failures": ("gauge", "Failed attempts in a row to remove old files."),
+    "etcdpy_backup_pruning_failures": ("gauge", "Consecutive failed attempts to remove old files."),
     "etcdpy_backup_unarchived_age_seconds": (
         "gauge",
-        "Age of the oldest change that is not known to be restorable from the archive; 0 without one.",
+        "Age of the oldest change that is not known to be restorable from the archive; 0 if there is none.",
     ),
     "etcdpy_backup_uploader": ("gauge", "Whether this member writes the archive. 1 if it does, 0 otherwise."),
     # Metrics kept from earlier releases. etcd 3.7 does not have them.

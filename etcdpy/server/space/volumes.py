@@ -337,7 +337,7 @@ class VolumeMonitor:
             return
         self._actions.record(
             Action.RAISE_ALARM,
-            "further writes would end this member, and the cluster has no quorum without it",
+            "further writes would fill the volume of a member that the quorum needs",
             **{f"{name}_available_bytes": volume.available_bytes for name, volume in self.by_name.items()},
         )
         self._alarm.raise_for_volume()
