@@ -89,11 +89,12 @@ class Tunnel:
                 return
             ready.set_result(None)
             await asyncio.wrap_future(self._stop)
-            server.close()
             for writer in self._writers:
                 writer.transport.abort()
-            others = asyncio.all_tasks() - {asyncio.current_task()}
-            await asyncio.gather(*others, return_exceptions=True)
+            # The server is closed last, because asyncio would leak a connection that it is still accepting.
+            while others := asyncio.all_tasks() - {asyncio.current_task()}:
+                await asyncio.gather(*others, return_exceptions=True)
+            server.close()
 
     async def _try_once(self) -> None:
         reader, writer = await self._connect()
@@ -133,7 +134,7 @@ class Tunnel:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writers = [writer]
         try:
-            if not _is_own(writer):
+            if self._stop.done() or not _is_own(writer):
                 return
             remote_reader, remote_writer = await self._connect()
             writers.append(remote_writer)

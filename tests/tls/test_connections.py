@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import gc
 import http.client
 import socket
 import subprocess
@@ -195,6 +196,26 @@ def test_the_tunnel_verifies_the_server_and_says_why_it_fails(server, tmp_path):
         (tmp_path / name).replace(server.directory / "pki" / name)
     with pytest.raises(OSError, match="signed by an unknown authority"):
         open_tunnel(server, issue())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it uses the abstract socket")
+@pytest.mark.parametrize("turns", range(4))
+def test_a_connection_that_arrives_while_the_tunnel_closes_is_closed(server, monkeypatch, turns):
+    """Otherwise the garbage collector closes it with a ResourceWarning, which fails the test."""
+    late = socket.socket(socket.AF_UNIX)
+
+    async def stop_after_connect(stop):
+        await asyncio.get_running_loop().run_in_executor(None, stop.result)
+        late.connect("\0" + tunnel.target.partition(":")[2])
+        for _ in range(turns):
+            await asyncio.sleep(0)
+
+    monkeypatch.setattr(asyncio, "wrap_future", stop_after_connect)
+    with late:
+        tunnel = open_tunnel(server, issue())
+        tunnel.close()
+        tunnel._thread.join()
+        gc.collect()
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere a private directory protects the socket")
