@@ -36,6 +36,7 @@ from etcdpy.compilation import PURE, prefer_sources  # noqa: E402
 if PURE not in os.environ:
     prefer_sources(etcdpy.__path__[0])
 
+from etcdpy.tls import watched_files  # noqa: E402
 from tests.support import groups, speed  # noqa: E402 - needs the path above
 from tests.support.client import Client  # noqa: E402
 from tests.support.programs import Kind, candidate_kind, reference_kind  # noqa: E402
@@ -54,6 +55,14 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
     group.addoption("--steps", type=int, default=2_500, help="calls in the differential sequence")
     group.addoption("--rounds", type=int, default=0, help="rounds of the crash test (0: what the test says)")
     group.addoption("--seconds", type=float, default=1800, help="how long tests/attacks/test_long.py attacks")
+
+
+@pytest.fixture(autouse=True)
+def patient_handshakes() -> Iterator[None]:
+    """Let handshakes in this process wait for a changed file, however late its reader gets a CPU."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(watched_files, "WAIT_S_MAX", watched_files.HUNG_S)
+        yield
 
 
 @pytest.fixture(scope="session")

@@ -16,6 +16,11 @@ from tests.tls.handshakes import handshake
 from tests.tls.test_revocation import Chain, Port
 
 
+@pytest.fixture(autouse=True)
+def patient_handshakes():
+    """Replace the fixture of all tests, so that handshakes wait only as long as in production."""
+
+
 @contextlib.contextmanager
 def hanging(path):
     """Let `open` of the file hang. Afterwards it has its old content, but the first `open` still hangs."""
