@@ -1,21 +1,21 @@
-"""Backpressure: under overload, calls wait for their turn instead of being refused.
+"""Backpressure: under overload, RPCs are queued instead of being refused.
 
-All ways into a server (gRPC, the JSON gateway and its WebSockets) share one `Backpressure`, and each
+All entry points of a server (gRPC, the JSON gateway and its WebSockets) share one `Backpressure`, and each
 connection has a `Client`. Before a service does something that takes much memory or delays others, it calls
 `Client.admits`. If that returns False, it calls `Client.wait` and continues in the callback.
 
-Memory is divided by *dynamic thresholds* (Choudhury and Hahne, 1998): what a client holds counts twice
-against it. So a client alone gets half of what all together get, and the next one always finds some left.
-In shares of the limit for responses:
+Memory is divided by *dynamic thresholds* (Choudhury and Hahne, 1998): a client's own usage counts twice
+against it. A single client can therefore use only half of the total, which leaves memory for new clients.
+The thresholds, as fractions of the response memory budget, are:
 
-    below 1/4   memory is not short: everything is admitted, and large responses are built in one pass
+    below 1/4   no memory pressure: everything is admitted, and large responses are built in one pass
     below 1/2   large responses and events are admitted
-    below 5/8   those that are overdue are admitted, so that smaller ones cannot starve them
-    below 3/4   small ones are admitted, and so are writes and the next chunks of responses that have begun
-    above 1     only responses that cannot wait get this far; see `Port.enforce_response_limit`
+    below 5/8   overdue large responses are admitted, so that smaller ones cannot starve them
+    below 3/4   small responses, writes and further chunks of responses in progress are admitted
+    above 1     reached only by responses that cannot be delayed; see `Port.enforce_response_limit`
 
-Waiting does not deadlock if a client reads its responses in its own order. A connection that could carry
-data and has none to send gets a further response, which is read from the store in small chunks.
+A client may read its responses in any order without causing a deadlock. If a connection could send data but
+all of its queued streams are blocked, one more read is admitted and fetched from the store in small chunks.
 """
 
 from __future__ import annotations
@@ -36,27 +36,28 @@ if TYPE_CHECKING:
     from etcdpy.proto.overload_pb2 import SlowedClient
     from etcdpy.rpc.grpc.call import Call
 
-# A response up to this size never waits: the state of its stream is about as large.
+# Responses up to this size are never delayed, because the stream's own state takes about as much memory.
 TINY_BYTES: Final = 1024
 SMALL_BYTES: Final = 32 * 1024
-# The memory that a read asks for before its size is known.
+# The memory that a read is assumed to need before its size is known.
 READ_BYTES: Final = 1 << 20
-# A connection with this much to send gains nothing from further reads: their responses would only overlap.
+# A connection with this many unsent bytes starts no further large reads; they would not speed it up.
 BACKLOG_BYTES_MAX: Final = 16 << 20
-# Large reads of one connection that take steps at the same time.
+# Maximum number of large reads that run concurrently on one connection.
 RUNNING_READS_MAX: Final = 16
-# Proposed writes of all clients, shared equally: 512 small ones. Another client's write waits for these.
+# Budget for in-flight proposals (about 512 small writes), shared equally by all clients. It bounds how long
+# one client's writes can delay another's.
 WRITE_BYTES_MAX: Final = 2 << 20
 WRITE_OVERHEAD_BYTES: Final = 4096
-# The response of a write cannot wait, so its expected size counts as a part of the write. This is the guess
-# for a new connection.
+# The assumed size of a write's response on a new connection. Such a response cannot be delayed, so its
+# expected size is added to the cost of the write.
 FIRST_REPLY_BYTES: Final = 128 * 1024
-# Large requests of one connection that are being received or wait to be proposed.
+# Per-connection limit on the bytes of large requests that are being received or waiting to be proposed.
 RECEIVING_BYTES_MAX: Final = 8 << 20
-# The stream window while there is a backlog of requests. A request up to this size arrives without being
-# admitted, so it is not counted as receiving: a flood of them would keep everybody's larger requests out.
+# The stream window during a request backlog. Requests up to this size arrive without admission, so they do
+# not count towards `receiving_bytes`. Otherwise a flood of them would lock out all larger requests.
 NARROW_WINDOW_BYTES: Final = 4096
-# While others wait for the memory, a client has this long to read some of a response or to send a request.
+# Under memory pressure, a client must read part of a response, or finish sending a request, within this time.
 STALL_S: Final = 15.0
 
 REQUEST_TOO_SLOW: Final = RpcError(
@@ -65,37 +66,37 @@ REQUEST_TOO_SLOW: Final = RpcError(
 
 
 class Need(Enum):
-    """What a call waits for. The values are labels in metrics and log lines."""
+    """The resource that an RPC is waiting for. The values are labels in metrics and log lines."""
 
-    CHUNK = "chunk"  # memory for the next part of a response that has begun
+    CHUNK = "chunk"  # memory for the next part of a response in progress
     MESSAGE = "message"  # memory for one message, such as a value or events
-    READ = "read"  # the turn of a large read
-    SORT = "sort"  # the turn of a read that sorts many keys in memory
-    WRITE = "write"  # the turn of a proposal
+    READ = "read"  # admission of a large read
+    SORT = "sort"  # admission of a read that sorts many keys in memory
+    WRITE = "write"  # admission of a Raft proposal
     REQUEST = "request"  # memory for receiving a large request
 
 
 class Waiter:
-    """A call that waits, and how it continues."""
+    """A waiting RPC and the callback that resumes it."""
 
     def __init__(self, call: Call, size: int, resume: Callable[[], None]) -> None:
         self.call = call
         self.size = size
         self.resume = resume
-        self.is_overdue = False  # it was the first of its client at a tick
+        self.is_overdue = False  # set if it heads its client's queue at a periodic tick
 
 
 class Client(Lane):
-    """What one connection uses of the server, and its waiting calls.
+    """The resource usage and the waiting RPCs of one connection.
 
     Attributes:
-        engine: holds the unread responses of an HTTP/2 connection.
-        reserved_bytes: memory for responses that is not in the engine.
+        engine: the HTTP/2 engine, which holds the connection's unread responses.
+        reserved_bytes: memory for responses that are not in the engine.
         running_reads: the number of large reads that have a step scheduled.
-        write_bytes: the cost of the proposals that are not applied yet.
+        write_bytes: the total cost of proposals that have not been applied yet.
         reply_bytes: the expected size of the next write's response.
-        receiving_bytes: large requests that are being received or wait to be proposed.
-        waiting: the waiting calls in the order of their arrival.
+        receiving_bytes: the size of large requests that are being received or waiting to be proposed.
+        waiting: the waiting RPCs for each resource, in arrival order.
     """
 
     def __init__(self, shared: Backpressure, address: str) -> None:
@@ -113,7 +114,7 @@ class Client(Lane):
 
     @property
     def held_bytes(self) -> int:
-        """The size of this client's responses in memory, including those that it shares with others."""
+        """The size of this client's responses in memory, including data shared with other clients."""
         engine = self.engine
         return self.reserved_bytes + (0 if engine is None else engine.queued_bytes)
 
@@ -123,20 +124,20 @@ class Client(Lane):
         return not self.shared.is_short and self.held_bytes < self.shared.backlog_bytes_max
 
     def reserve(self, size: int) -> None:
-        """Count memory for a response that is not in the engine. A negative size releases it."""
+        """Reserve memory for a response that is not in the engine. A negative size releases memory."""
         self.reserved_bytes += size
         self.memory.used += size
         if size < 0:
             self.shared.wake()
 
     def admits(self, need: Need, size: int = 0) -> bool:
-        """Return whether a call may continue now. Reads, writes and requests do not pass waiting ones."""
+        """Return whether an RPC may proceed now. Reads, writes and requests cannot overtake waiting ones."""
         if need in self.waiting and need is not Need.MESSAGE and need is not Need.CHUNK:
             return False
         return self.has_room(need, size)
 
     def has_room(self, need: Need, size: int, is_overdue: bool = False) -> bool:
-        """Return whether there is room for a call, regardless of the waiting ones."""
+        """Return whether there is capacity for an RPC, ignoring any RPCs that are already waiting."""
         shared = self.shared
         if need is Need.MESSAGE:
             return self._has_memory(size, is_overdue)
@@ -149,7 +150,7 @@ class Client(Lane):
         if need is Need.REQUEST:
             own, free = self.receiving_bytes, shared.request_bytes_max // 4 - shared.write_bytes
             if not shared.receiving_bytes:
-                return free > 0  # `--max-request-bytes` may be more than all of it
+                return free > 0  # admit one request even if it exceeds the whole budget
             return own < RECEIVING_BYTES_MAX and shared.receiving_bytes + own + size <= free
         if self.running_reads >= RUNNING_READS_MAX or not self._has_memory(size, is_overdue):
             return False
@@ -163,16 +164,16 @@ class Client(Lane):
             return True
         held = min(self.held_bytes, used)
         if size <= SMALL_BYTES:
-            # A client that has read everything makes progress, even if its own long reads hold all memory.
+            # Always admit a client with no unread data, even if its own large reads hold all the memory.
             unread = self.reserved_bytes if self.engine is None else self.engine.queued_bytes
             return not unread or used + held < limit // 4 * 3
         if is_overdue and size < limit // 8:
             return used + held < limit // 8 * 5
-        # Large responses leave room for smaller ones.
+        # Count large responses twice, to leave memory for smaller ones.
         return used + held + 2 * size <= limit // 2
 
     def wait(self, call: Call, need: Need, size: int, resume: Callable[[], None]) -> None:
-        """Call `resume` when there is room, unless the call has ended by then. Its faults fail the call."""
+        """Call `resume` once there is capacity, unless the RPC has ended. Errors in it fail the RPC."""
         if need not in self.waiting:
             self.waiting[need] = deque()
             self.shared.waiting[need][self] = None
@@ -189,10 +190,10 @@ class Client(Lane):
         size: int = READ_BYTES,
         need: Need = Need.READ,
     ) -> None:
-        """Run a read whose response comes whole, now or when it is its turn.
+        """Run a read whose response is produced in one piece, now or once it is admitted.
 
-        `size` bytes are reserved until `read` calls the function that it is given, which it must do. They are
-        a guess, so only `READ_BYTES` of them count against this client.
+        `read` receives a completion callback, which it must call. Until then, `size` bytes stay reserved. The
+        size is an estimate, so at most `READ_BYTES` of it counts against this client.
         """
         turn = _Turn(self, size, need)
         if self.admits(need, size):
@@ -201,7 +202,7 @@ class Client(Lane):
             self.wait(call, need, size, partial(turn.run, read))
 
     def start_write(self, size: int) -> int:
-        """Count a proposal of this size. Return its cost, for `end_write`."""
+        """Account for a new proposal of `size` bytes. Return its cost, to be passed to `end_write`."""
         shared, cost = self.shared, size + WRITE_OVERHEAD_BYTES
         if self.write_bytes:
             cost += self.reply_bytes
@@ -213,24 +214,24 @@ class Client(Lane):
         return cost
 
     def end_write(self, cost: int) -> None:
-        """Count a proposal as applied or failed, before its response is sent."""
+        """Release the cost of a proposal that was applied or has failed. Call this before responding."""
         shared = self.shared
         self.write_bytes -= cost
         shared.write_bytes -= cost
         if not self.write_bytes:
             shared.writers -= 1
-        self.reply_bytes >>= 1  # a large response raises them again
+        self.reply_bytes >>= 1  # decay the estimates; `note_reply` raises them again
         shared.reply_bytes >>= 1
         if shared.waiting_clients:
             shared.wake()
 
     def note_reply(self, size: int) -> None:
-        """Expect the responses of the next writes to be as large as this one."""
+        """Raise the estimated response size for future writes to at least `size`."""
         self.reply_bytes = max(self.reply_bytes, size)
         self.shared.reply_bytes = max(self.shared.reply_bytes, size)
 
     def take_waiter(self, need: Need) -> Waiter:
-        """Remove and return the first waiter. The client goes to the end of the line."""
+        """Remove and return the first waiter, and move this client to the back of the round-robin queue."""
         waiters, clients = self.waiting[need], self.shared.waiting[need]
         waiter = waiters.popleft()
         del clients[self]
@@ -254,13 +255,13 @@ class Client(Lane):
                         waiters.rotate(-1)
 
     def add_receiving(self, size: int) -> None:
-        """Change `receiving_bytes`."""
+        """Add `size`, which may be negative, to this client's and the server's `receiving_bytes`."""
         self.receiving_bytes += size
         self.shared.receiving_bytes += size
 
 
 class _Turn:
-    """The memory of one read of `Client.read_in_turn`, and its place among the running reads."""
+    """The memory reservation and running-read slot of one `Client.read_in_turn` call."""
 
     def __init__(self, client: Client, size: int, need: Need) -> None:
         self._client = client
@@ -290,23 +291,23 @@ class _Turn:
 
 
 class Backpressure:
-    """What all clients of a server share. It resumes their waiting calls in turns.
+    """The server-wide backpressure state. It resumes waiting RPCs round-robin across clients.
 
     Args:
-        can_commit: whether writes can be applied. Otherwise they do not wait here, so that each one times out
-            as soon as it would alone.
+        can_commit: returns whether writes can be committed. If not, writes are not queued here, so that
+            queueing does not delay their timeouts.
 
     Attributes:
-        memory: that of all responses.
-        request_bytes: the size of all requests that are not answered yet.
-        socket_bytes: data that connections have written and their sockets have not taken yet.
-        writers: the number of clients with proposals that are not applied yet.
-        reply_bytes: the expected size of the response to a client's only write.
-        sorter: the one read that may sort many keys while memory is short.
-        waiting: the clients with waiting calls, in the order of their turns.
-        waiting_clients: their number, added up over all needs.
-        waits: how many times a call had to wait.
-        slowed: the clients that the operator is told about; `rpc.port.overload_report` sets them.
+        memory: the memory used by all responses.
+        request_bytes: the size of all unanswered requests.
+        socket_bytes: the bytes in transport write buffers that the sockets have not accepted yet.
+        writers: the number of clients with proposals that have not been applied yet.
+        reply_bytes: the expected response size for a client's first in-flight write.
+        sorter: the only read that may sort many keys under memory pressure.
+        waiting: for each resource, the clients with waiting RPCs, in round-robin order.
+        waiting_clients: the number of entries in `waiting`, summed over all resources.
+        waits: for each resource, how many times an RPC had to wait.
+        slowed: the throttled clients that are reported to the operator; set by `rpc.port.overload_report`.
     """
 
     def __init__(self, scheduler: Scheduler, can_commit: Callable[[], bool]) -> None:
@@ -328,13 +329,13 @@ class Backpressure:
         self.slowed: list[SlowedClient] = []
         self._lines = list(self.waiting.items())
         self._work = Work("waiting_calls", lambda: sum(map(self.waiting_calls, Need)))
-        # The large requests that are being received: their sizes, and when a tick first saw each of them.
+        # Large requests that are being received: their sizes, and the time of the first tick that saw each.
         self._receiving: dict[Call, int] = {}
         self._receiving_since: dict[Call, float] = {}
         self._promised_bytes = 0
 
     def set_limits(self, request_bytes_max: int, response_bytes_max: int) -> None:
-        """Set the memory for the requests and for the responses of all clients."""
+        """Set the server-wide memory budgets for requests and for responses."""
         self.request_bytes_max = request_bytes_max
         self.response_bytes_max = response_bytes_max
         self.short_bytes = response_bytes_max // 4
@@ -342,15 +343,15 @@ class Backpressure:
 
     @property
     def is_short(self) -> bool:
-        """Whether memory for responses is short."""
+        """Whether the server is under memory pressure: responses use a quarter of their budget or more."""
         return self.memory.used >= self.short_bytes
 
     def waiting_calls(self, need: Need) -> int:
-        """Return the number of calls that wait for one thing."""
+        """Return the number of RPCs that are waiting for the given resource."""
         return sum(len(client.waiting[need]) for client in self.waiting[need])
 
     def allows_write(self, own_bytes: int) -> bool:
-        """Return whether a client with proposals of this cost is below its share, and the response fits."""
+        """Return whether a client with `own_bytes` of in-flight proposals may propose another write."""
         has_memory = (
             self.reply_bytes <= SMALL_BYTES
             or not self.write_bytes
@@ -361,12 +362,12 @@ class Backpressure:
     # Large requests.
 
     def start_receiving(self, call: Call, size: int) -> None:
-        """Reserve the memory for an admitted request, until `stop_receiving`."""
+        """Reserve memory for an admitted large request, until `stop_receiving` is called."""
         self._receiving[call] = size
         call.client.add_receiving(size)
 
     def stop_receiving(self, call: Call) -> None:
-        """Release that memory, if the call has any."""
+        """Release the memory that `start_receiving` reserved for this RPC, if any."""
         size = self._receiving.pop(call, 0)
         if size:
             self._receiving_since.pop(call, None)
@@ -374,15 +375,15 @@ class Backpressure:
             self.wake()
 
     def overdue_requests(self, now: float) -> list[Call]:
-        """Return the calls that hold scarce memory and do not send their request. Call it every second."""
+        """Return the RPCs whose requests are arriving too slowly under memory pressure. Call every second."""
         since = self._receiving_since
         overdue = [call for call in self._receiving if now >= since.setdefault(call, now) + STALL_S]
         return overdue if self.receiving_bytes >= self.request_bytes_max // 8 else []
 
-    # Resuming.
+    # Resuming waiting RPCs.
 
     def tick(self) -> None:
-        """Drop the waiters that have ended, and mark the first ones as overdue. Call it every second."""
+        """Drop waiters whose RPCs have ended, and mark each queue's head as overdue. Call every second."""
         for client in {client: None for _, clients in self._lines for client in clients}:
             client.drop_ended_calls()
             for waiters in client.waiting.values():
@@ -390,12 +391,12 @@ class Backpressure:
         self.wake()
 
     def wake(self) -> None:
-        """Check the waiting calls soon, because there may be room."""
+        """Schedule a check of the waiting RPCs, because capacity may have become available."""
         if self.waiting_clients and not self._work.size:
             self.scheduler.enqueue(self._work, self._resume_next)
 
     def _resume_next(self) -> None:
-        """Resume one call of each need that has room; a step of the scheduler."""
+        """Resume one waiting RPC for each resource that has capacity. This is one scheduler step."""
         has_resumed = False
         try:
             for need, clients in self._lines:
@@ -410,8 +411,8 @@ class Backpressure:
                 self._promised_bytes = 0
 
     def _find_turn(self, need: Need, clients: dict[Client, None]) -> Client | None:
-        # A watcher takes its memory some steps after it was resumed. Without the promised bytes, one free
-        # megabyte would resume all watchers, and the store would be read for each of them in vain.
+        # A resumed watcher allocates its memory only a few steps later, so count the bytes promised to it.
+        # Otherwise one free megabyte would resume all watchers, and each would read the store for nothing.
         promised = self._promised_bytes if need is Need.MESSAGE else 0
         self.memory.used += promised
         found: Client | None = None
@@ -434,5 +435,5 @@ class Backpressure:
             waiter.call.fail(to_rpc_error(fault))
 
 
-# For calls that no transport has made.
+# Backpressure without limits, for calls that do not come from a transport.
 UNLIMITED: Final = Backpressure(Scheduler(lambda step: None), lambda: False)

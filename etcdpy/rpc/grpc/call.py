@@ -1,23 +1,23 @@
-"""The interface between a gRPC service and the transport that carries its call.
+"""The interface between a gRPC service and the transport that carries its RPC.
 
-The transport creates a `Call` and calls the callbacks that the service has set, for example when a message
-arrives. The service responds with the methods. Both run on the event loop's thread, and a service may respond
-within a callback.
+The transport creates a `Call` and invokes the callbacks that the service has set, for example when a message
+arrives. The service responds through the methods of `Call`. Both run on the event loop's thread, and a
+service may respond from within a callback.
 
 Every transport follows these rules:
 
-- A call ends once: by `reply`, `finish` or `fail` from the service, or because the client cancelled it, its
-  deadline passed, or the connection was lost. Everything that a service does with an ended call is ignored,
-  so late callbacks do no harm.
-- `on_cancel` is called at most once, if a call was not ended by its service. `closed` is true by then. When
-  the deadline passes, the transport fails the call itself.
-- Messages of a stream are passed to `on_message` in order, one at a time. Messages that arrive before the
-  service has set its callbacks are kept.
-- Sending never blocks. `pending_bytes` is what the transport could not pass on yet. Each time it falls to
-  `WRITABLE_BYTES` after it was above, `on_writable` is called, unless the call has ended. A service that
-  sends large amounts checks `pending_bytes` first, and pauses at a limit above `WRITABLE_BYTES`: with a lower
-  one it would never be resumed. It also asks `client` whether all calls together have room
-  (`rpc.grpc.backpressure`).
+- A call ends exactly once: through `reply`, `finish` or `fail` from the service, or because the client
+  cancelled it, its deadline passed, or the connection was lost. All operations on an ended call are ignored,
+  so late callbacks are harmless.
+- `on_cancel` is called at most once, and only if the service did not end the call. `closed` is already true
+  at that point. When the deadline passes, the transport fails the call itself.
+- Stream messages are passed to `on_message` in order, one at a time. Messages that arrive before the service
+  has set its callbacks are buffered.
+- Sending never blocks. `pending_bytes` counts the bytes that the transport has not sent yet. Whenever it
+  drops back to `WRITABLE_BYTES`, `on_writable` is called, unless the call has ended. A service that sends a
+  lot of data must check `pending_bytes` and pause at a limit above `WRITABLE_BYTES`; with a lower limit it
+  would never be resumed. It must also check the server-wide memory budget through `client` (see
+  `rpc.grpc.backpressure`).
 """
 
 from __future__ import annotations
@@ -37,24 +37,24 @@ if TYPE_CHECKING:
     from etcdpy.rpc.grpc.errors import RpcError
 
 
-# Small compared with what a fast client reads in one round trip, so that the service continues before the
-# client has read everything.
+# The low-water mark for `on_writable`. It is small compared with what a fast client reads in one round trip,
+# and lets the service resume before the client runs out of data.
 WRITABLE_BYTES: Final = 32 * 1024
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Call(ABC):
-    """One call; each transport has a subclass.
+    """One RPC in progress. Each transport has a subclass.
 
     Attributes:
         path: `/package.Service/Method`.
-        metadata: the client's headers by lower-case name, the first value of each. Bytes that are not UTF-8
-            appear as lone surrogates. Binary (`-bin`) headers are left out.
-        peer: address of the client, for logs.
-        client: what the call's connection uses of the server.
-        deadline: loop time at which the client gives up; None if never.
-        counts: the counters for this kind of call.
-        started_at: when its method was called, if calls are timed, otherwise 0.
+        metadata: the first value of each client header, by lower-case name. Invalid UTF-8 bytes appear as
+            lone surrogates. Binary (`-bin`) headers are omitted.
+        peer: the client's address, for logs.
+        client: the backpressure state of the RPC's connection.
+        deadline: the client's deadline in event loop time, or None.
+        counts: the metrics counters for this method and client version.
+        started_at: when the handler was invoked, or 0 if RPCs are not timed.
     """
 
     __slots__ = (
@@ -95,20 +95,19 @@ class Call(ABC):
 
     @abstractmethod
     def reply(self, message: bytes) -> None:
-        """Send the only message and status OK."""
+        """Send the response of a unary RPC with status OK."""
 
     def reply_parts(self, head: bytes, parts: Sequence[bytes], size: int) -> None:
-        """Send the only message, given as `head` and very many parts with a total length of `size`.
+        """Send a unary response given as `head` followed by `parts`, whose total length is `size`.
 
-        The caller must not change the parts, but may use them for other calls.
+        The caller must not modify the parts, but may reuse them for other RPCs.
         """
         self.reply(head + b"".join(parts))
 
     def start_long_reply(self, size: int) -> None:
-        """Start the only message, of exactly `size` bytes. `continue_long_reply` sends them, `finish` ends
-        the call.
+        """Start an incrementally sent unary response of exactly `size` bytes.
 
-        Only allowed if `supports_long_reply`.
+        Send the bytes with `continue_long_reply`, then call `finish`. Requires `supports_long_reply`.
         """
         raise NotImplementedError
 
@@ -122,7 +121,7 @@ class Call(ABC):
         return False
 
     def memory_of_long_reply(self, size: int) -> int:
-        """Return the memory that a long reply takes at once: none if the transport passes it on in parts."""
+        """Return the memory that a long reply needs up front; 0 if the transport streams it in parts."""
         return 0
 
     # Streams: any number of response messages.
@@ -137,26 +136,28 @@ class Call(ABC):
 
     @abstractmethod
     def finish(self) -> None:
-        """End the call with status OK, after everything sent."""
+        """End the call with status OK, after all previously sent messages."""
 
-    # All calls.
+    # Methods for all kinds of calls.
 
     def memory_of(self, size: int, part: object) -> int:
-        """Return the memory that sending a message would take. `part` is a large object in it that the
-        transport may hold already, for other calls."""
+        """Return the additional memory needed to send a message of `size` bytes.
+
+        `part` is a large buffer in the message, which the transport may already hold for other RPCs.
+        """
         return size
 
     @abstractmethod
     def fail(self, error: RpcError) -> None:
-        """End the call with an error, after everything sent."""
+        """End the call with an error, after all previously sent messages."""
 
     @abstractmethod
     def pause_reading(self) -> None:
-        """Deliver no more messages. The client can send until its window is used up."""
+        """Stop delivering request messages. The client can send until its flow-control window is full."""
 
     @abstractmethod
     def resume_reading(self) -> None:
-        """Deliver messages again."""
+        """Resume delivering request messages."""
 
     @property
     @abstractmethod
@@ -179,7 +180,7 @@ class Call(ABC):
         return None
 
     def abort(self, error: RpcError) -> None:
-        """End the call with an error that does not come from its service, and call `on_cancel`."""
+        """End the call with an error from outside its service, and notify the service via `on_cancel`."""
         if self.closed:
             return
         on_cancel = self.on_cancel  # `fail` may clear it

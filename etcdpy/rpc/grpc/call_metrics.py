@@ -1,11 +1,11 @@
 """Metrics of gRPC calls, with the names and labels of go-grpc-prometheus.
 
-There is one set of counters per method and client version. It is part of the call's `Route`, so that counting
-takes a few additions. Numbers that can be derived are not counted: a unary call has one request and one
-response. Messages of streams are counted per batch, by the number of pieces in it: a length prefix and at
-least one part per message.
+There is one set of counters per method and client version. It is cached in the call's `Route`, so counting
+takes only a few additions. Derivable numbers are not counted: a unary RPC has one request and one response.
+The number of stream messages is derived from the pieces in each batch, where a message has a length prefix
+and at least one part.
 
-As in etcd, calls that the router refuses are counted, and calls that fail before they reach it are not.
+As in etcd, RPCs that the router rejects are counted, but RPCs that fail before they reach the router are not.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
 
     from etcdpy.rpc.grpc.router import Method
 
-# There are a few dozen versions of client libraries, but clients may send any text.
+# Limit on distinct client version labels. Real libraries have a few dozen, but clients may send any text.
 VERSIONS_MAX: Final = 64
 UNKNOWN_VERSION: Final = "unknown"
 OTHER_VERSION: Final = "other"
 
-# The default buckets of the Go client library.
+# The default histogram buckets of Prometheus's Go client.
 HANDLING_BOUNDS: Final[tuple[float, ...]] = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 
 # Metrics of these services appear with their first call; all others exist from the start.
@@ -48,15 +48,14 @@ _CLIENT_SENT: Final = "The total number of bytes sent to grpc clients."
 
 @dataclass(frozen=True, slots=True)
 class SlowCallWarning:
-    """Calls `warn` with the duration of each call of a method that takes longer than `threshold_s`."""
+    """A threshold for slow RPCs, and the callback that receives the duration of each slow one."""
 
     threshold_s: float
     warn: Callable[[float], None]
 
 
 class CallCounts:
-    """Counters for the calls of one method by clients of one version. The transports and the router update
-    them."""
+    """Counters for one method and client version, updated by the transports and the router."""
 
     __slots__ = (
         "batch_bytes",
@@ -77,13 +76,13 @@ class CallCounts:
         self.slow = slow
         self.started = 0
         self.refused = 0
-        """Started calls that are missing in the number of requests per client version."""
+        """RPCs that the router rejected early. `etcd_server_client_requests_total` excludes them."""
         self.replied = 0
         """Successful calls."""
         self.reply_bytes = 0
         self.failed = [0] * len(Code)
         self.received = 0
-        """Messages of request streams, and the end of each such stream."""
+        """Messages received on request streams. The end of each stream also counts as one."""
         self.received_bytes = 0
         self.batch_pieces = 0
         self.batch_bytes = 0
@@ -114,7 +113,7 @@ class CallCounts:
         return self.reply_bytes + self.batch_bytes - PREFIX_BYTES * self.messages_sent
 
     def add(self, other: CallCounts) -> None:
-        """Add the values of other counters."""
+        """Add the values of `other` to these counters."""
         self.started += other.started
         self.refused += other.refused
         self.replied += other.replied
@@ -133,7 +132,7 @@ class CallCounts:
             self.handling = mine
 
 
-# For calls that have not started. These counters are never read.
+# Placeholder counters for RPCs that have not started. They are never exported.
 UNCOUNTED: Final = CallCounts()
 
 
@@ -147,7 +146,7 @@ class CallMetrics:
         self._slow: dict[str, SlowCallWarning] = {}
 
     def set_slow_call_warning(self, threshold_s: float, warn: Callable[[str, float], None]) -> None:
-        """Call `warn` with path and seconds of each unary call that takes longer. Requires `Router.clock`."""
+        """Call `warn(path, seconds)` for each unary RPC above the threshold. Requires `Router.clock`."""
         for path, method in self._methods.items():
             if method.kind.has_one_response:
                 self._slow[path] = SlowCallWarning(threshold_s, partial(warn, path))
@@ -186,7 +185,7 @@ class CallMetrics:
             labelled = labels(grpc_method=name, grpc_service=service, grpc_type=method.kind.label)
             started.add(total.started, labelled)
             received.add(total.started if method.kind.has_one_request else total.received, labelled)
-            # A failed unary call also counts as a message.
+            # A failed unary RPC also counts as a sent message.
             sent.add(total.replied + sum(total.failed) if is_unary else total.messages_sent, labelled)
             for code, go_name in GO_NAMES.items():
                 count = total.replied if code is Code.OK else total.failed[code]

@@ -1,7 +1,8 @@
-"""Converts the exceptions of all packages into gRPC statuses.
+"""Converts exceptions from all packages into gRPC statuses.
 
-Clients of etcd compare the text, so codes and texts are exactly etcd's. `to_rpc_error` looks an exception up
-by its class. Exceptions that are not in the table become Unknown with their own text, as in etcd.
+etcd clients match on the error text, so the codes and texts are exactly etcd's. `to_rpc_error` looks up an
+exception by its class. As in etcd, an exception that is not in the table becomes Unknown with its own
+message.
 """
 
 from __future__ import annotations
@@ -41,14 +42,14 @@ class Code(IntEnum):
     UNAUTHENTICATED = 16
 
 
-# Names of the codes in Go. They appear in metrics and in the text of a refused watch.
+# Go's names for the status codes. They appear in metrics and in the cancel reason of a rejected watch.
 GO_NAMES = {code: "".join(word.capitalize() for word in code.name.split("_")) for code in Code} | {
     Code.OK: "OK"
 }
 
 
 class RpcError(Exception):
-    """A status other than OK."""
+    """A gRPC status with its message, usually an error."""
 
     def __init__(self, code: Code, message: str) -> None:
         super().__init__(code, message)
@@ -96,8 +97,8 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
     mvcc.FutureRevision: (Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision is a future revision"),
     errors.NoSpace: (Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded"),
     errors.RequestTooLarge: (_INVALID, "etcdserver: request is too large"),
-    # etcd's own table says ResourceExhausted and FailedPrecondition for this and for
-    # MemberNotEnoughStarted, but maps them to the client's error type, which carries no status.
+    # etcd declares ResourceExhausted for this error and FailedPrecondition for MemberNotEnoughStarted.
+    # However, it returns both as the client's error type, which has no status, so clients see Unknown.
     errors.TooManyRequests: (_UNKNOWN, "etcdserver: too many requests"),
     # Lease and watch.
     lease.LeaseNotFound: (Code.NOT_FOUND, "etcdserver: requested lease not found"),
@@ -152,7 +153,7 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
     auth.PasswordTooLong: (_UNKNOWN, "bcrypt: password length exceeds 72 bytes"),
     auth.VerifyOnlyKey: (_UNKNOWN, "auth: token signing attempted with verify-only key"),
     auth.TokenNotSigned: (_UNKNOWN, "key is invalid"),
-    # State of the cluster, time.
+    # Cluster state and timeouts.
     errors.NoLeader: (_UNAVAILABLE, "etcdserver: no leader"),
     errors.LeaderChanged: (_UNAVAILABLE, "etcdserver: leader changed"),
     errors.NotCapable: (_FAILED, "etcdserver: not capable"),
@@ -193,7 +194,7 @@ TABLE: dict[type[Exception], tuple[Code, str]] = {
     errors.UnknownMethod: (_UNKNOWN, "etcdserver: unknown method"),
 }
 
-# Errors that etcd does not have. They bring their own texts.
+# Status codes for errors that etcd does not have. The message comes from the exception.
 _OWN_CODES: dict[type[Exception], Code] = {
     auth.NameTooLong: _INVALID,
     errors.NoRoomToDelete: Code.RESOURCE_EXHAUSTED,
@@ -205,7 +206,7 @@ _BAD_MESSAGE = "proto: cannot parse invalid wire-format data"
 
 
 def to_rpc_error(error: Exception, *, in_stream: bool = False) -> RpcError:
-    """Return the status that clients receive for an exception. Go has another text for streams."""
+    """Convert an exception to a gRPC status. `in_stream` selects grpc-go's wording for stream errors."""
     if isinstance(error, RpcError):
         return error
     row = TABLE.get(type(error))
@@ -223,7 +224,7 @@ def to_rpc_error(error: Exception, *, in_stream: bool = False) -> RpcError:
 
 
 def unknown_path(path: str, services: frozenset[str]) -> RpcError:
-    """Return grpc-go's error for a path without a method."""
+    """Return grpc-go's error for a path that matches no method."""
     service, separator, method = path.removeprefix("/").rpartition("/")
     if not path.startswith("/") or not separator:
         return RpcError(Code.UNIMPLEMENTED, f'malformed method name: "{path}"')

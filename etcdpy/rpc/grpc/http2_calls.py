@@ -1,10 +1,10 @@
 """gRPC over HTTP/2: turns header blocks into calls, DATA into messages, and statuses into trailers.
 
-A call has no task and no queue of its own. A complete unary request is passed to its method at once. The
-response is three frames whose headers and trailers are constant bytes. Route, metadata and timeout are kept
-with the header block that they were read from, because clients repeat the same block for every call.
+A call has no task or queue of its own. A complete unary request is passed to its handler immediately, and the
+response is three frames with pre-encoded headers and trailers. The route, metadata and timeout are cached
+with the header block that they came from, because clients repeat the same block for every RPC.
 
-The protocol is the gRPC-over-HTTP/2 specification; error texts are those of grpc-go.
+The protocol follows the gRPC-over-HTTP/2 specification, and error texts match grpc-go.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ if TYPE_CHECKING:
     from etcdpy.http2 import Engine, RequestHeaders
     from etcdpy.rpc.port.port import Port
 
-# Messages that a stream sends in one turn of the loop share a frame; a full one is sent at once.
+# Stream messages sent in one event loop iteration are batched. A batch of this size is flushed immediately.
 BATCH_BYTES: Final = 16 * 1024
 LARGE_REPLY_BYTES: Final = 16 * 1024
-# While a connection has more bytes of requests than this, its streams get the narrow window. The window of
-# the connection is still returned, so small requests pass, and the others wait in the client.
+# Above this many bytes of unfinished requests, a connection's stream windows shrink to `NARROW_WINDOW_BYTES`.
+# The connection window is still replenished, so small requests pass while large ones wait in the client.
 REQUEST_BACKLOG_BYTES: Final = 8 << 20
-# Messages of one request that are handled in one step of the scheduler.
+# Maximum request messages of one stream that are delivered per scheduler step.
 MESSAGES_PER_STEP: Final = 8
 _PREPARED_FAILURES_MAX: Final = 512
 _PREPARED_TEXT_MAX: Final = 256
@@ -57,19 +57,20 @@ TOO_MANY_REQUEST_BYTES: Final = RpcError(
 
 _REFUSALS: Final = (TOO_MANY_REQUEST_BYTES.message, to_rpc_error(TooManyRequests()).message)
 
-# The end of the request. It can arrive while the call is paused, and is delivered once.
+# States for the end of the request stream. The end can arrive while the call is paused, and is delivered
+# once.
 _NOT_ENDED: Final = 0
 _ENDED: Final = 1
 _END_DELIVERED: Final = 2
 
-# A message that does not fit into the window of its stream.
+# States for receiving a message that is larger than its stream's window.
 _NO_LARGE_MESSAGE: Final = 0
 _AWAITS_MEMORY: Final = 1
 _HAS_MEMORY: Final = 2
 
 
 class GrpcConnection:
-    """The calls of one HTTP/2 connection: implements `http2.Handler`, and holds what its calls share."""
+    """The RPCs of one HTTP/2 connection and their shared state. Implements `http2.Handler`."""
 
     __slots__ = (
         "_http_requests",
@@ -107,22 +108,22 @@ class GrpcConnection:
         """Bytes of all unfinished requests."""
         self.work = port.work
         self.schedule_flush = schedule_flush
-        """Called after the engine has got data to send."""
+        """Must be called after output has been added to the engine."""
         self.engine: Engine
         self.calls: dict[int, Http2Call] = {}
         """Running calls by stream id."""
         self.batching_calls: list[Http2Call] = []
-        """Calls with messages that are not in the engine yet."""
+        """Calls with batched messages that have not been passed to the engine yet."""
         self._http_requests: dict[int, Http2Request] = {}
         # TLS connections also serve HTTP. The connection sets these after the handshake.
         self.serves_http = False
         self.certificate_name: str | None = None
         self.transport: Transport | None = None
 
-    # Callbacks of the engine.
+    # Callbacks from the engine.
 
     def on_headers(self, stream_id: int, headers: RequestHeaders, end_stream: bool) -> None:
-        """Start a call, or an HTTP request."""
+        """Start an RPC or a plain HTTP request."""
         route, timeout_s = self._find_route(headers)
         if route.refusal is not None:
             if route.is_http and self.serves_http:
@@ -152,8 +153,9 @@ class GrpcConnection:
             call.half_close()
 
     def on_request(self, stream_id: int, headers: RequestHeaders, data: bytes) -> None:
-        """Start a call whose whole request has arrived: the fast path for most calls. Anything unusual is
-        handled by `on_headers` and `on_data`.
+        """Start an RPC whose whole request has arrived. This is the fast path for most RPCs.
+
+        Unusual requests fall back to `on_headers` and `on_data`.
         """
         known = headers.memo
         route, timeout_s = (known, known.timeout_s) if isinstance(known, Route) else self._find_route(headers)
@@ -182,7 +184,7 @@ class GrpcConnection:
         self.router.start(method, call, data[PREFIX_BYTES:])
 
     def _find_route(self, headers: RequestHeaders) -> tuple[Route, float | None]:
-        """Return the route of a call and its timeout in seconds, from earlier requests if possible."""
+        """Return the route of an RPC and its timeout in seconds, using cached results if possible."""
         route = headers.memo
         if isinstance(route, Route):
             return route, route.timeout_s
@@ -221,7 +223,7 @@ class GrpcConnection:
             call.half_close()
 
     def on_trailers(self, stream_id: int, trailers: tuple[tuple[str, str], ...]) -> None:
-        """End the request. The trailers of a client have no meaning in gRPC."""
+        """End the request stream. Client trailers have no meaning in gRPC, so they are ignored."""
         call = self.calls.get(stream_id)
         if call is not None:
             call.half_close()
@@ -229,7 +231,7 @@ class GrpcConnection:
             self._http_requests[stream_id].feed(b"", True)
 
     def on_reset(self, stream_id: int, code: int) -> None:
-        """Cancel the call."""
+        """Cancel the RPC or HTTP request whose stream was reset."""
         call = self.calls.get(stream_id)
         if call is not None:
             call.cancel()
@@ -237,7 +239,7 @@ class GrpcConnection:
             self._http_requests[stream_id].cancel()
 
     def on_writable(self, stream_id: int) -> None:
-        """Let the service send more."""
+        """Notify the service or HTTP handler that it can send more data."""
         call = self.calls.get(stream_id)
         if call is not None:
             if call.on_writable is not None:
@@ -261,13 +263,13 @@ class GrpcConnection:
     # Called by the connection.
 
     def flush_batches(self) -> None:
-        """Pass the messages that streams have sent in this turn to the engine."""
+        """Pass all batched stream messages to the engine."""
         calls, self.batching_calls = self.batching_calls, []
         for call in calls:
             call.flush_batch()
 
     def end_streams(self, error: RpcError) -> None:
-        """End the bidirectional streams, which would never end by themselves, because the server stops."""
+        """Abort all bidirectional streams during shutdown, since they would never end on their own."""
         for call in list(self.calls.values()):
             if call.route.method is not None and call.route.method.kind is Kind.BIDI_STREAM:
                 call.abort(error)
@@ -275,7 +277,7 @@ class GrpcConnection:
     # Memory limits.
 
     def add_request_bytes(self, size: int) -> bool:
-        """Count bytes of a request; return False if they exceed the limit of the port."""
+        """Add `size` to the unfinished request bytes. Return False if the port's budget is exceeded."""
         shared = self.shared
         request_bytes = self.request_bytes = self.request_bytes + size
         shared.request_bytes += size
@@ -289,19 +291,19 @@ class GrpcConnection:
         return size <= 0 or self.port.accepts_requests(request_bytes)
 
     def narrow_window(self) -> None:
-        """Let the client send only the beginning of each further request."""
+        """Shrink the stream windows, so that the client can send only the start of each request."""
         if self.engine.first_window > NARROW_WINDOW_BYTES:
             self.engine.set_first_window(NARROW_WINDOW_BYTES)
             self.schedule_flush()
 
     @property
     def should_pause(self) -> bool:
-        """Whether further requests should stay in the socket: they would only wait, and memory is short."""
+        """Whether to stop reading the socket, because request memory is low and writes are waiting."""
         shared = self.shared
         return shared.request_bytes > shared.request_bytes_max // 2 and Need.WRITE in self.client.waiting
 
     def restore_window(self) -> None:
-        """Give the streams their usual window again, if the backlog of requests is gone."""
+        """Restore the normal stream window once the request backlog has cleared."""
         shared, limits = self.shared, self.port.http2_limits
         if (
             self.engine.first_window <= NARROW_WINDOW_BYTES < limits.first_window_bytes
@@ -342,7 +344,7 @@ class Http2Call(Call):
         *,
         is_whole: bool = False,
     ) -> None:
-        """With `is_whole` the request is complete, and the connection passes it to the method itself."""
+        """Create a call. `is_whole` means that the connection delivers the complete request itself."""
         self.path = path
         self.metadata = route.metadata
         self.peer = peer
@@ -352,13 +354,12 @@ class Http2Call(Call):
         self.on_half_close = None
         self.on_cancel = None
         self.on_writable = None
-        self.counts = route.counts if is_whole else UNCOUNTED  # until the method is called
+        self.counts = route.counts if is_whole else UNCOUNTED  # replaced when the handler is invoked
         self.started_at = 0.0
         self.route = route
         self.stream_id = stream_id
         self.reader: MessageReader | None = None
-        """Received data that was not delivered: an incomplete message, or everything since the call was
-        paused."""
+        """Buffers undelivered request data: a partial message, or all data received while paused."""
         self.request_bytes = 0
         self.is_paused = False
         self._connection = connection
@@ -367,20 +368,20 @@ class Http2Call(Call):
         self._closed = False
         self._request_end = _END_DELIVERED if is_whole else _NOT_ENDED
         self._is_working = False
-        """The next messages are delivered by the scheduler."""
+        """Whether a scheduler step is pending to deliver the next messages."""
         self._receiving = _NO_LARGE_MESSAGE
         self._sent_headers = False
         self._started = is_whole
-        """The only request message was passed to the method."""
+        """Whether the single request message has been passed to the handler."""
         self._unsent_bytes = 0
-        """Bytes still missing of a reply whose length was sent."""
+        """Bytes remaining in a long reply whose length prefix has already been sent."""
 
-    # The request.
+    # Receiving the request.
 
     def feed(self, data: bytes) -> None:
         """Add data of the request body, and deliver the next message if it is complete."""
         if self._started or not data:
-            return  # grpc-go ignores further messages of a unary request, too
+            return  # like grpc-go, ignore extra messages in a unary request
         reader = self.reader
         if reader is None:
             reader = self.reader = MessageReader(self._connection.receive_bytes_max, self.route.encoding)
@@ -390,15 +391,16 @@ class Http2Call(Call):
             self._deliver_next()
 
     def _set_request_bytes(self, size: int) -> None:
-        """Update the size of the request; abort the call if it exceeds a limit."""
+        """Update the memory accounting for this request, and abort the call if it exceeds the budget."""
         more = self.route.size + size - self.request_bytes
         self.request_bytes += more
         if not self._connection.add_request_bytes(more):
             self.abort(TOO_MANY_REQUEST_BYTES)
 
     def _deliver_next(self) -> None:
-        """Deliver one message. Further ones, and compressed ones, are left to the scheduler, because a few
-        bytes can contain much work.
+        """Deliver at most one uncompressed message immediately, and leave the rest to the scheduler.
+
+        A few bytes of input can cause a lot of work, either as many messages or through compression.
         """
         if self._deliver_messages(1, inflate=False):
             self._is_working = True
@@ -406,7 +408,7 @@ class Http2Call(Call):
             self._connection.work.run(self._work, self.client)
 
     def _work(self) -> None:
-        """Deliver some messages; a step of the scheduler."""
+        """Deliver the next few request messages. This is one scheduler step."""
         if self._deliver_messages(MESSAGES_PER_STEP, inflate=True):
             self._connection.work.add(self._work, self.client)
         else:
@@ -414,7 +416,7 @@ class Http2Call(Call):
             self._continue_reading()
 
     def _deliver_messages(self, count: int, *, inflate: bool) -> bool:
-        """Deliver at most `count` messages; return whether more could follow at once."""
+        """Deliver at most `count` messages. Return whether another complete message is ready."""
         try:
             while not self.is_paused and not self._closed:
                 reader = self.reader
@@ -441,7 +443,7 @@ class Http2Call(Call):
         return False
 
     def _request_memory(self, reader: MessageReader) -> None:
-        """Let the client send the rest of a large message as soon as there is memory for all of it."""
+        """Reserve memory for a large message, waiting if needed, and then let the client send the rest."""
         size, engine = reader.size + reader.missing_bytes, self._connection.engine
         if size <= min(engine.first_window, SMALL_BYTES):
             return
@@ -454,7 +456,7 @@ class Http2Call(Call):
 
     def _start_receiving(self) -> None:
         reader, connection = self.reader, self._connection
-        if self._receiving == _AWAITS_MEMORY and reader is not None:  # the window may have sufficed
+        if self._receiving == _AWAITS_MEMORY and reader is not None:  # it may have arrived meanwhile
             self._receiving = _HAS_MEMORY
             connection.shared.start_receiving(self, reader.size + reader.missing_bytes)
             if reader.size + reader.missing_bytes > connection.engine.first_window:
@@ -468,7 +470,7 @@ class Http2Call(Call):
             self._connection.engine.resume_reading(self.stream_id)
 
     def deliver(self, message: bytes) -> None:
-        """Pass a message of the request to the method."""
+        """Pass a request message to the handler."""
         method = self.route.method
         assert method is not None, self.path
         if method.kind is not Kind.BIDI_STREAM:
@@ -486,7 +488,7 @@ class Http2Call(Call):
             self.on_message(message)
 
     def half_close(self) -> None:
-        """Handle the end of the request, at once or when all messages were delivered."""
+        """Handle the end of the request stream, after any buffered messages have been delivered."""
         if self._request_end or self._closed:
             return
         self._request_end = _ENDED
@@ -522,19 +524,19 @@ class Http2Call(Call):
         self.abort(CALLER_DEADLINE)
 
     def abort(self, error: RpcError) -> None:
-        """End the call with a status that does not come from its service."""
+        """End the call with an error from outside its service."""
         if not self._closed:
             self._count_end_of_messages()
         Call.abort(self, error)
 
     def pause_reading(self) -> None:
-        """Deliver no more messages. The client can send until the stream's window is used up."""
+        """Stop delivering request messages. The client can send until the stream's window is full."""
         if not self.is_paused:
             self.is_paused = True
             self._connection.engine.pause_reading(self.stream_id)
 
     def resume_reading(self) -> None:
-        """Deliver what has arrived meanwhile, then read on."""
+        """Deliver the messages that were buffered while paused, then resume reading."""
         if self.is_paused:
             self.is_paused = False
             if not self._is_working:
@@ -542,7 +544,7 @@ class Http2Call(Call):
                 self._continue_reading()
 
     def _continue_reading(self) -> None:
-        """Reopen the stream's window, unless the call is still paused or working."""
+        """Reopen the stream's window, unless the call is paused or still delivering buffered messages."""
         if self.is_paused or self._is_working or self._closed:
             return
         if self._receiving != _AWAITS_MEMORY:
@@ -551,10 +553,10 @@ class Http2Call(Call):
         if self._request_end == _ENDED:
             self._deliver_end()
 
-    # The response.
+    # Sending the response.
 
     def reply(self, message: bytes) -> None:
-        """Send the only message and end the call."""
+        """Send the response of a unary RPC and end the call."""
         if self._closed:
             return
         connection, counts, size = self._connection, self.counts, len(message)
@@ -563,14 +565,14 @@ class Http2Call(Call):
             return
         counts.replied += 1
         counts.reply_bytes += size
-        engine, prefix = connection.engine, size.to_bytes(PREFIX_BYTES, "big")  # a first 0: not compressed
+        engine, prefix = connection.engine, size.to_bytes(PREFIX_BYTES, "big")  # flag byte 0: uncompressed
         if size <= LARGE_REPLY_BYTES:
             engine.send_response(self.stream_id, _RESPONSE, prefix + message, _OK)
             self._end()
             connection.schedule_flush()
             return
         engine.send_headers(self.stream_id, _RESPONSE)
-        engine.send_data(self.stream_id, (prefix, message))  # it is not copied
+        engine.send_data(self.stream_id, (prefix, message))  # avoids copying the message
         engine.send_headers(self.stream_id, _OK, end_stream=True)
         self._end()
         connection.schedule_flush()
@@ -578,7 +580,7 @@ class Http2Call(Call):
         connection.port.enforce_response_limit()
 
     def reply_parts(self, head: bytes, parts: Sequence[bytes], size: int) -> None:
-        """Send the only message without joining its parts first, and end the call."""
+        """Send a unary response without joining its parts first, and end the call."""
         if self._closed:
             return
         connection, counts, engine = self._connection, self.counts, self._connection.engine
@@ -596,11 +598,11 @@ class Http2Call(Call):
 
     @property
     def supports_long_reply(self) -> bool:
-        """True: the engine sends whatever is queued."""
+        """Always True: HTTP/2 can send a message in any number of DATA frames."""
         return True
 
     def start_long_reply(self, size: int) -> None:
-        """Send headers and the length of the only message."""
+        """Send the response headers and the length prefix of a unary response."""
         self._sent_headers = True
         self._connection.engine.send_headers(self.stream_id, _RESPONSE)
         self.counts.reply_bytes += size
@@ -608,14 +610,14 @@ class Http2Call(Call):
         self.continue_long_reply([b"\0" + size.to_bytes(4, "big")])
 
     def continue_long_reply(self, parts: Sequence[bytes]) -> None:
-        """Send the next parts of that message."""
+        """Send the next parts of the response started by `start_long_reply`."""
         if not self._closed:
             self._unsent_bytes -= sum(map(len, parts))
             self._connection.engine.send_data(self.stream_id, parts)
             self._connection.schedule_flush()
 
     def send(self, message: bytes) -> None:
-        """Add a message to the batch of this turn."""
+        """Add a stream message to the batch for this event loop iteration."""
         if self._closed:
             return
         batch = self._batch
@@ -629,7 +631,7 @@ class Http2Call(Call):
             self.flush_batch()
 
     def send_parts(self, parts: Sequence[bytes]) -> None:
-        """Add a message to the batch of this turn without joining its parts."""
+        """Add a stream message to the current batch without joining its parts."""
         if self._closed:
             return
         batch = self._batch
@@ -649,7 +651,7 @@ class Http2Call(Call):
         return batch
 
     def flush_batch(self) -> None:
-        """Pass the messages of this turn to the engine, small ones together in one frame."""
+        """Pass the batched messages to the engine, joining small ones into a single frame."""
         batch, self._batch = self._batch, None
         size, self._batch_bytes = self._batch_bytes, 0
         if batch is None:
@@ -660,12 +662,11 @@ class Http2Call(Call):
         if not self._sent_headers:
             self._sent_headers = True
             engine.send_headers(self.stream_id, _RESPONSE)
-        # The engine's work grows with the number of parts, so small messages are joined and large ones not
-        # copied.
+        # Join small batches, because the engine's cost grows with the part count. Avoid copying large ones.
         engine.send_data(self.stream_id, b"".join(batch) if size <= 2 * BATCH_BYTES else batch)
 
     def finish(self) -> None:
-        """End the call with status OK, after everything sent."""
+        """End the call with status OK, after all previously sent messages."""
         if self._closed:
             return
         if self._unsent_bytes:
@@ -680,7 +681,7 @@ class Http2Call(Call):
         self._connection.schedule_flush()
 
     def fail(self, error: RpcError) -> None:
-        """End the call with an error, after everything sent; only with trailers if nothing was sent."""
+        """End the call with an error after any sent messages, or with a Trailers-Only response."""
         if self._closed:
             return
         if self._unsent_bytes:
@@ -696,8 +697,9 @@ class Http2Call(Call):
         self._connection.schedule_flush()
 
     def _reset(self) -> None:
-        """Reset the stream in the middle of a message. After trailers some clients would take the received
-        part for the whole message.
+        """Reset the stream to abort a partly sent message.
+
+        If we sent trailers instead, some clients would treat the partial message as complete.
         """
         self._count_failure(Code.INTERNAL)
         self._connection.engine.reset_stream(self.stream_id, ErrorCode.INTERNAL_ERROR)
@@ -715,7 +717,7 @@ class Http2Call(Call):
         self.counts.failed[Code.CANCELED if code is None else code] += 1
 
     def _end(self) -> None:
-        """Release everything that belongs to the call."""
+        """Mark the call as closed and release its resources."""
         connection = self._connection
         if self.started_at:
             clock = connection.router.clock
@@ -737,12 +739,12 @@ class Http2Call(Call):
             connection.deadlines.discard(self)
 
     def memory_of(self, size: int, part: object) -> int:
-        """Return 0 if the part is queued already, on any connection."""
+        """Return `size`, or 0 if `part` is already queued on any connection."""
         return 0 if self.client.memory.holds(part) else size
 
     @property
     def pending_bytes(self) -> int:
-        """Bytes in the batch of this turn and in the engine's queue for this stream."""
+        """Bytes in the current batch and in the engine's send queue for this stream."""
         return self._batch_bytes + self._connection.engine.pending_bytes(self.stream_id)
 
     @property

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from etcdpy.rpc.grpc.backpressure import Client
     from etcdpy.rpc.grpc.http2_calls import GrpcConnection
 
-# With more unread bytes of a body, the stream's window stays closed until the handler has read them.
+# Above this many unread body bytes, the stream's window is not replenished until the handler reads them.
 BUFFERED_BYTES = 64 * 1024
 
 
@@ -47,7 +47,7 @@ class Http2Request(Request):
 
     @property
     def client(self) -> Client:
-        """What the connection uses of the server."""
+        """The backpressure state of this request's connection."""
         return self._connection.client
 
     def run(self, task: asyncio.Task[None]) -> None:
@@ -57,7 +57,7 @@ class Http2Request(Request):
 
     def _task_done(self, task: asyncio.Task[None]) -> None:
         self._has_ended = True
-        self._task = None  # the traceback of a cancelled task refers to this request
+        self._task = None  # break the reference cycle through a cancelled task's traceback
         self._connection.remove_http_request(self._stream_id)
 
     # Called by the connection.
@@ -80,7 +80,7 @@ class Http2Request(Request):
                 self._task.cancel()
 
     def resume(self) -> None:
-        """Let the handler send more of the response."""
+        """Wake a handler that is waiting in `drain`."""
         self._drained.set()
 
     # Called by the handler.
@@ -125,6 +125,6 @@ class Http2Request(Request):
 
 
 def _resume_body(connection: GrpcConnection, stream_id: int) -> None:
-    """Reopen the window of a stream. A method would make a reference cycle between request and body."""
+    """Reopen a stream's window. This is not a method, to avoid a cycle between request and body."""
     connection.engine.resume_reading(stream_id)
     connection.schedule_flush()

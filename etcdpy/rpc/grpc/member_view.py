@@ -1,8 +1,8 @@
-"""The interface of a member for gRPC services. `etcdpy.server.member_api` implements it; tests use their own.
+"""The member interface that gRPC services use. `etcdpy.server.member_api` implements it; tests use fakes.
 
-Methods with a parameter `done` return at once. They call it exactly once, on the event loop's thread,
-possibly before they return, and also if the client has disconnected meanwhile. A `Result` has either an
-error, or a response without header and the revision for that header.
+Methods with a `done` parameter do not block. They call `done` exactly once on the event loop's thread,
+possibly before they return, and even if the client has disconnected. A `Result` holds either an error, or a
+response without a header plus the revision for that header.
 """
 
 from __future__ import annotations
@@ -31,19 +31,19 @@ class LimitsView(Protocol):
 
     @property
     def max_request_bytes(self) -> int:
-        """`--max-request-bytes`."""
+        """The value of `--max-request-bytes`."""
 
     @property
     def max_txn_ops(self) -> int:
-        """`--max-txn-ops`."""
+        """The value of `--max-txn-ops`."""
 
     @property
     def client_cert_auth(self) -> bool:
-        """`--client-cert-auth`."""
+        """Whether `--client-cert-auth` is set."""
 
 
 class SnapshotSource(Protocol):
-    """A snapshot of the backend in the format for clients."""
+    """A snapshot of the backend, in the file format that clients download."""
 
     @property
     def size_bytes(self) -> int:
@@ -57,7 +57,7 @@ class SnapshotSource(Protocol):
         """Return the next `size` bytes, or fewer at the end. Raises OSError if it was aborted."""
 
     def close(self) -> None:
-        """Release the snapshot, before or after its end."""
+        """Release the snapshot, whether or not it has been read completely."""
 
 
 class AuthView(Protocol):
@@ -65,10 +65,10 @@ class AuthView(Protocol):
 
     @property
     def is_enabled(self) -> bool:
-        """Whether callers need a token."""
+        """Whether authentication is enabled."""
 
     def required_index(self, token: str, /) -> int:
-        """Return the index that this member must have applied to know the token."""
+        """Return the log index that this member must have applied before it can validate the token."""
 
 
 class RoutedState(Protocol):
@@ -80,11 +80,11 @@ class RoutedState(Protocol):
 
 
 class RoutedMember(Protocol):
-    """What the router checks before it calls a method."""
+    """The member state that the router checks before it invokes a handler."""
 
     @property
     def leader_id(self) -> int:
-        """Id of the leader; 0 if this member knows none."""
+        """The leader's member ID, or 0 if there is no known leader."""
 
     @property
     def is_learner(self) -> bool:
@@ -96,27 +96,26 @@ class RoutedMember(Protocol):
 
     @property
     def state(self) -> RoutedState:
-        """The replicated state. It must not be kept, because a received snapshot replaces it."""
+        """The replicated state. Do not keep a reference, because a received snapshot replaces it."""
 
     @property
     def applied_index(self) -> int:
         """Index of the last entry that this member has applied."""
 
     def confirm_read(self, done: Callable[[Exception | None], None]) -> None:
-        """Call `done(None)` when a read of the local state is linearizable, or `done(error)` if that
-        fails."""
+        """Call `done(None)` once reading the local state is linearizable, or `done(error)` on failure."""
 
     @property
     def work(self) -> Scheduler:
-        """Queue for long reads, which run in steps."""
+        """The scheduler, which runs long reads in steps."""
 
 
 class MemberView(RoutedMember, Protocol):
-    """What services can read and do on a member."""
+    """The member's state and operations that are available to the gRPC services."""
 
     @property
     def refusal(self) -> str:
-        """Why the other members refuse this one; empty if they do not."""
+        """The reason why peers reject this member, or an empty string if they accept it."""
 
     @property
     def cluster_id(self) -> int:
@@ -140,8 +139,7 @@ class MemberView(RoutedMember, Protocol):
 
     @property
     def state(self) -> State:
-        """Store, watch hub, lessor and so on. Services must not keep it, because a received snapshot replaces
-        it."""
+        """The store, watch hub, lessor and so on. Do not keep a reference: a snapshot replaces it."""
 
     @property
     def metrics(self) -> MemberMetrics:
@@ -157,19 +155,20 @@ class MemberView(RoutedMember, Protocol):
     def propose(self, kind: str, data: bytes, done: Done, info: AuthInfo = ..., /) -> None:
         """Propose a request. `done` is called when this member has applied it, or with an error.
 
-        `kind` is the field of InternalRaftRequest, `data` the serialized request, which is written to the log
-        unchanged, and `info` the caller while auth is enabled. Errors: Stopped, TooManyRequests,
-        RequestTooLarge, NoSpace if a volume is full, the timeouts, and those of applying the request.
+        `kind` is the field name in InternalRaftRequest. `data` is the serialized request, which is written to
+        the log unchanged. `info` identifies the caller if auth is enabled. Possible errors are Stopped,
+        TooManyRequests, RequestTooLarge, NoSpace if a volume is full, the timeout errors, and any error from
+        applying the request.
         """
 
     def propose_entry(self, encode: Callable[[int], bytes], done: Done) -> None:
-        """Propose an entry of the extension; `encode` returns its data for a request id."""
+        """Propose an etcdpy extension entry. `encode` builds the entry's data from a request ID."""
 
     def has_space(self, request: SizedRequest) -> bool:
         """Return whether the quota allows the request. If not, the member also raises the NOSPACE alarm."""
 
     def check_room_to_delete(self, request: DeletingRequest) -> None:
-        """Raise NoRoomToDelete if the request deletes more keys than the volumes have room for."""
+        """Raise NoRoomToDelete if there is too little free disk space to delete the requested keys."""
 
     def member_list(self) -> list[rpc_pb2.Member]:
         """All members, sorted by id."""
@@ -189,25 +188,25 @@ class MemberView(RoutedMember, Protocol):
         """
 
     def move_leader(self, target_id: int, done: Done) -> None:
-        """Transfer leadership. `done` is called when the target is the leader. Errors: NotLeader,
-        BadLeaderTransferee, TimeoutLeaderTransfer.
+        """Transfer leadership, and call `done` once the target is the leader.
+
+        Possible errors are NotLeader, BadLeaderTransferee and TimeoutLeaderTransfer.
         """
 
     def maybe_renew_lease(self, lease_id: int) -> int | None:
-        """Renew a lease and return its TTL. Return None if this member cannot do it at once; call
-        `renew_lease` then."""
+        """Renew a lease synchronously and return its TTL. If the result is None, use `renew_lease`."""
 
     def renew_lease(self, lease_id: int, done: Done) -> None:
-        """Renew a lease, on this member or on another one that leads. The response is a
-        LeaseKeepAliveResponse with ID and TTL.
+        """Renew a lease, forwarding to the leader if needed.
 
-        The result for an unknown lease is TTL 0 or LeaseNotFound. If the lease is being revoked, `done` is
-        called after that.
+        The response is a LeaseKeepAliveResponse with ID and TTL. An unknown lease results in TTL 0 or
+        LeaseNotFound. If the lease is being revoked, `done` is called after the revocation.
         """
 
     def lease_time_to_live(self, request: rpc_pb2.LeaseTimeToLiveRequest, done: Done) -> None:
-        """Get the remaining time of a lease from the leader. The response is a LeaseTimeToLiveResponse, with
-        TTL -1 for an unknown lease.
+        """Get the remaining TTL of a lease from the leader.
+
+        The response is a LeaseTimeToLiveResponse, with TTL -1 for an unknown lease.
         """
 
     def status(self) -> bytes:
@@ -217,7 +216,7 @@ class MemberView(RoutedMember, Protocol):
         """Defragment the backend, to return unused space to the file system."""
 
     def scan_usage(self, request: UsageRequest, caller: UsageCaller) -> None:
-        """Measure what fills the database, for a valid request. Raises TooManyRequests."""
+        """Start a database usage scan for a validated request. Raises TooManyRequests."""
 
     def hash(self, done: Callable[[int | None, Exception | None], None]) -> None:
         """Compute the hash of the whole backend. `done` receives the hash or an error."""
@@ -237,5 +236,7 @@ class MemberView(RoutedMember, Protocol):
         """Hash a password for a proposal. Raises PasswordTooLong."""
 
     def open_snapshot(self, done: Callable[[SnapshotSource | None, Exception | None], None]) -> None:
-        """Create a snapshot of everything applied so far. `done` receives it, and must close it, or an
-        error."""
+        """Create a snapshot of all applied entries.
+
+        `done` receives either the snapshot, which it must close, or an error.
+        """

@@ -12,11 +12,11 @@ from typing import Final
 from etcdpy.rpc.grpc.errors import Code, RpcError, message_too_large
 
 PREFIX_BYTES: Final = 5
-# One step of decompression ends after this much input or output: about a millisecond with any data.
+# Input and output limits of one decompression step. They keep a step to about a millisecond for any data.
 STEP_INPUT_BYTES: Final = 16 * 1024
 STEP_OUTPUT_BYTES: Final = 256 * 1024
 _GZIP_WINDOW_BITS: Final = 31
-# For a longer message, memory is tested before its parts are collected.
+# Before a message above this size is buffered, a trial allocation checks that it fits in memory.
 LONG_MESSAGE_BYTES: Final = 1024 * 1024
 
 
@@ -43,7 +43,7 @@ class MessageReader:
 
     @property
     def size(self) -> int:
-        """Bytes in memory."""
+        """The number of bytes that this reader holds in memory."""
         inflater = self._inflater
         return len(self._buffer) + (0 if inflater is None else inflater.size)
 
@@ -64,15 +64,15 @@ class MessageReader:
         if size > self._size_max:
             raise message_too_large(size, self._size_max)
         if size > LONG_MESSAGE_BYTES and not self._has_tested_memory:
-            # Collecting parts until an allocation fails would take the memory that others need. Two copies
-            # exist in `take`.
+            # Fail early with a trial allocation, instead of using up memory that others need and failing
+            # later. `take` needs two copies of the message.
             bytes(2 * size)
             self._has_tested_memory = True
         return len(buffer) >= PREFIX_BYTES + size
 
     @property
     def missing_bytes(self) -> int:
-        """What the next message still lacks; 0 if it is complete or its length is not known yet."""
+        """Bytes still missing from the next message; 0 if it is complete or its length is unknown."""
         buffer = self._buffer
         if len(buffer) < PREFIX_BYTES or self._inflater is not None:
             return 0
@@ -84,10 +84,10 @@ class MessageReader:
         return self._inflater is not None or self._buffer[0] != 0
 
     def take(self) -> bytes | None:
-        """Return the next message, or None if its decompression needs another call.
+        """Return the next message, or None if `take` must be called again to finish decompressing it.
 
         Raises:
-            RpcError: it cannot be read.
+            RpcError: the message is invalid or cannot be decompressed.
         """
         inflater = self._inflater
         if inflater is None:
@@ -126,7 +126,7 @@ class Inflater:
         self._decompressor = zlib.decompressobj(wbits=_GZIP_WINDOW_BITS)
         self._output: list[bytes] = []
         self.size = len(data)
-        """Bytes in memory."""
+        """The compressed and decompressed bytes held in memory."""
 
     @property
     def message(self) -> bytes:

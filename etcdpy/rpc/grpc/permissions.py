@@ -22,10 +22,10 @@ if TYPE_CHECKING:
     from etcdpy.rpc.grpc.member_view import MemberView
     from etcdpy.server.space.delete_size import DeletingRequest
 
-# Gateways add this to the metadata of every forwarded call.
+# The metadata key that JSON gateways add to every forwarded RPC.
 GATEWAY_MARK: Final = "grpcgateway-accept"
 
-# Creating an AuthInfo takes a twentieth of a put, and a few users make most calls.
+# Cached, because creating an AuthInfo costs 5% of a put, and a few users make most requests.
 _named_user: Final = lru_cache(maxsize=64)(AuthInfo)
 
 
@@ -36,9 +36,9 @@ def token_of(call: Call) -> str | None:
 
 
 def auth_info(member: MemberView, call: Call) -> AuthInfo:
-    """Return the caller, or `NO_USER` without a token or certificate.
+    """Return the caller's identity, or `NO_USER` if there is no token or certificate.
 
-    From now on the connection takes its turns as this user.
+    This also assigns the connection to that user for fair scheduling.
 
     Raises:
         InvalidAuthToken: the token is invalid.
@@ -49,7 +49,7 @@ def auth_info(member: MemberView, call: Call) -> AuthInfo:
         info = auth.identify(token)
     elif member.config.client_cert_auth and GATEWAY_MARK not in call.metadata:
         name = call.certificate_name
-        # An empty common name is treated like that of an unknown user.
+        # An empty common name is treated as an unknown user.
         info = NO_USER if name is None else _named_user(name, auth.revision)
     else:
         return NO_USER
@@ -58,7 +58,7 @@ def auth_info(member: MemberView, call: Call) -> AuthInfo:
 
 
 def user_info(member: MemberView, call: Call) -> AuthInfo:
-    """Return the caller.
+    """Return the caller's identity, and reject anonymous callers.
 
     Raises:
         InvalidAuthToken: the token is invalid.
@@ -71,7 +71,7 @@ def user_info(member: MemberView, call: Call) -> AuthInfo:
 
 
 def check_admin(member: MemberView, call: Call) -> None:
-    """Raise an error unless the caller has the role root."""
+    """Raise an error unless the caller has the root role."""
     member.state.auth.check_admin(auth_info(member, call))
 
 
@@ -119,8 +119,9 @@ def check_lease_keys(member: MemberView, call: Call, lease_ids: list[int]) -> No
 
 
 def _check_revision(member: MemberView, info: AuthInfo) -> None:
-    """Check that a signed token belongs to this member's auth revision. It may be newer than what this member
-    has applied, so that its permissions are not known here.
+    """Raise AuthOldRevision unless a signed token matches this member's auth revision.
+
+    The token may be newer than this member's state, in which case its permissions are not known here.
     """
     if info.revision not in (0, member.state.auth.revision):
         raise AuthOldRevision

@@ -1,11 +1,11 @@
-"""Decodes the requests of clients, and encodes them again in canonical form for other members.
+"""Decodes client requests, and re-encodes them in canonical form for other members.
 
-Protobuf allows many encodings of one message, and the releases of etcd read the unusual ones differently. For
-3.5 and 3.6 an empty `range_end` that is present means "all following keys", and a field of the wrong wire
-type ends the member. So the bytes of a client are never passed on. The *canonical* form of a request is what
-protobuf writes after it has parsed the request and discarded the unknown fields at every depth. All releases
-read it in the same way. The only exception is the fast path (`server.apply.fast_requests`), which accepts no
-other form.
+Protobuf allows many encodings of one message, and etcd releases interpret unusual ones differently. In 3.5
+and 3.6, a present but empty `range_end` means "all following keys", and a field with the wrong wire type
+crashes the member. A client's bytes are therefore not forwarded as they are. The *canonical* form of a
+request is what protobuf serializes after parsing it and discarding unknown fields at every depth. All
+releases interpret that form identically. Only the fast path (`server.apply.fast_requests`) skips re-encoding,
+because it accepts nothing but canonical requests.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 
 M = TypeVar("M", bound="Message")
 
-# A request that protobuf refuses is read in Python, about a microsecond for each field. A Txn with 128
-# compares and 128 operations on each branch has fewer than 5,000.
+# Maximum fields in a request that protobuf rejects and that is rewritten in Python, at about a microsecond
+# per field. A Txn with 128 compares and 128 operations per branch has fewer than 5,000.
 REWRITTEN_FIELDS_MAX: Final = 10_000
-# Protobuf refuses messages that are nested deeper.
+# The maximum message nesting depth that protobuf accepts.
 _DEPTH_MAX: Final = 100
 _FIELD_NUMBER_MAX: Final = 2**29 - 1
 _NUMBER_IN_GROUP_MAX: Final = 2**31 - 1
@@ -40,11 +40,11 @@ _FIXED_SIZES: Final = {1: 8, 5: 4}
 
 
 def decode_request(request_type: type[M], data: bytes) -> M:
-    """Decode a request in any encoding that etcd 3.7 accepts. It may have unknown fields.
+    """Decode a request in any encoding that etcd 3.7 accepts. The result may contain unknown fields.
 
     Raises:
         DecodeError: the request is malformed.
-        TxnTooDeep: it has more levels than protobuf decodes.
+        TxnTooDeep: the request is nested deeper than protobuf can decode.
     """
     try:
         return request_type.FromString(data)
@@ -56,7 +56,7 @@ def decode_request(request_type: type[M], data: bytes) -> M:
         reason = str(error)
     except (ValueError, IndexError):
         pass  # malformed in Go as well; protobuf's error says why
-    # Protobuf's nesting limit is just above ours. Only its text distinguishes it from malformed bytes.
+    # Protobuf's nesting limit is just above ours. Only the error text distinguishes it from malformed data.
     if "Depth" in reason:
         raise TxnTooDeep
     raise DecodeError(reason)
@@ -65,7 +65,7 @@ def decode_request(request_type: type[M], data: bytes) -> M:
 def discard_unknown_fields(request: Message) -> None:
     """Remove the unknown fields of a request at every depth."""
     if isinstance(request, TxnRequest):
-        # `DiscardUnknownFields` silently stops 64 messages deep, which is the 32nd of our 49 levels.
+        # `DiscardUnknownFields` silently stops at a depth of 64 messages: Txn level 32 of the 49 we allow.
         for txn in nested_txns(request):
             txn.DiscardUnknownFields()
     else:
@@ -79,11 +79,11 @@ def encode_canonical(request: Message) -> bytes:
 
 
 class _Rewriter:
-    """Rewrites the encodings that Go accepts and protobuf for Python refuses.
+    """Rewrites protobuf encodings that Go accepts but Python's protobuf rejects.
 
-    These are tags and lengths of more than five bytes, and groups that are deep or have large field numbers.
-    The result has the shortest tags and lengths. No request has a group or a field of fixed size, so these
-    are unknown fields and are left out.
+    These are tags and lengths longer than five bytes, and groups that are deeply nested or have large field
+    numbers. The output uses the shortest tags and lengths. No request type has groups or fixed-size fields,
+    so those are dropped as unknown fields.
     """
 
     def __init__(self, data: bytes) -> None:
@@ -143,7 +143,7 @@ class _Rewriter:
         return position
 
     def _read_field(self, position: int, end: int, number_max: int) -> tuple[int, int, int]:
-        """Return the tag of a field, and the start and end of its content. The tags of groups have none."""
+        """Return a field's tag and the start and end of its content, which is empty for group tags."""
         self._fields_left -= 1
         tag, start = decode_varint(self._data, position)
         wire_type = tag & 7

@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 TIMEOUT: Final = "grpc-timeout"
 # Approximate memory of a waiting call, without its metadata and its request.
 CALL_BYTES: Final = 2048
-# Longer messages in trailers are cut: some clients limit their header lists to 8 KiB.
+# Longer status messages are truncated, because some clients limit their header lists to 8 KiB.
 STATUS_MESSAGE_BYTES_MAX: Final = 4096
-# Size of a port's cache. The number of different header blocks that clients can send is unlimited.
+# Limits of a port's route cache, since clients can send any number of distinct header blocks.
 _ROUTES_MAX: Final = 1024
 _ROUTE_BYTES_MAX: Final = 2048
 
@@ -51,19 +51,20 @@ class Route:
     refusal: PreparedHeaders | None = None
     """The response if the headers are invalid for gRPC."""
     is_http: bool = False
-    """The request is not gRPC at all. Over TLS it is passed to the HTTP handlers."""
+    """Whether this is a plain HTTP request instead of gRPC. Over TLS it goes to the HTTP handlers."""
 
 
 @lru_cache(4096)
 def parse_timeout(text: str) -> float | None:
-    """Return the seconds of a `grpc-timeout`, or None if it is malformed."""
+    """Convert a `grpc-timeout` value to seconds, or return None if it is malformed."""
     match = _TIMEOUT.fullmatch(text)
     return None if match is None else int(match[1]) * _TIMEOUT_UNITS[match[2]]
 
 
 def read_route(headers: RequestHeaders, router: Router, routes: Routes) -> Route:
-    """Return the route of a request, from the cache if possible. The cache ignores the timeout, because
-    clients send the remaining time, which is different in every call.
+    """Return the route of a request, from the cache if possible.
+
+    The cache key excludes the timeout, because clients send the remaining time, which differs for every RPC.
     """
     fields = headers.fields
     timeout = None
@@ -122,8 +123,9 @@ def is_grpc(content_type: str) -> bool:
 
 
 def _utf8(value: str) -> str:
-    """Decode a header value as UTF-8, as clients of etcd encode it (HTTP headers are latin-1). Invalid bytes
-    become lone surrogates.
+    """Reinterpret a latin-1 header value as UTF-8, which is what etcd clients send.
+
+    Invalid bytes become lone surrogates.
     """
     return value.encode("latin-1").decode("utf-8", "surrogateescape")
 
@@ -140,15 +142,16 @@ def _refusal(metadata: dict[str, str], status: int, code: Code, text: str, *, is
 
 
 def percent_encode(message: str) -> str:
-    """Encode a status message for a header: printable ASCII stays, other bytes of its UTF-8 become %XX.
+    """Percent-encode a status message for the `grpc-message` header.
 
-    Outer spaces are encoded too, because header values must not have any. The result is cut at
-    `STATUS_MESSAGE_BYTES_MAX`, between characters.
+    All UTF-8 bytes other than printable ASCII become %XX. Leading and trailing spaces are encoded too,
+    because header values must not have any. The result is truncated to `STATUS_MESSAGE_BYTES_MAX` at a
+    character boundary.
     """
     message = message[:STATUS_MESSAGE_BYTES_MAX]
     text = _percent_encode(message)
     while len(text) > STATUS_MESSAGE_BYTES_MAX:
-        # A character needs at most 12 letters (four bytes of UTF-8), so this never removes too much.
+        # One character encodes to at most 12 bytes (four times %XX), so this never removes too much.
         message = message[: -((len(text) - STATUS_MESSAGE_BYTES_MAX + 11) // 12)]
         text = _percent_encode(message)
     return text

@@ -1,9 +1,9 @@
-"""Fast encoders for frequent responses, and a parser for lookups of one key, without message objects.
+"""Fast encoders for common responses, and a parser for single-key reads, that avoid protobuf objects.
 
-Every etcd response begins with the field `header = 1`, and only the header depends on the member. So a
-response is a header from `HeaderEncoder` followed by a *body*, the other fields. Bodies of ranges are joined
-from the stored key-values, which are serialized `mvccpb.KeyValue` messages. Other bodies are messages
-serialized without header.
+Every etcd response begins with the field `header = 1`, and only the header depends on the member. A response
+is therefore a header from `HeaderEncoder` followed by a *body* with the other fields. Range bodies are built
+by concatenating the stored key-values, which are serialized `mvccpb.KeyValue` messages. Other bodies
+are messages serialized without a header.
 """
 
 from __future__ import annotations
@@ -23,8 +23,7 @@ _TAG_RANGE_RESPONSE: Final = b"\x0a"  # in a RangeStreamResponse
 
 
 class HeaderEncoder:
-    """Encodes the header field of responses. The last one is cached, because all reads between two writes
-    share it."""
+    """Encodes response headers. The last one is cached, because all reads between two writes share it."""
 
     def __init__(self, cluster_id: int, member_id: int) -> None:
         self._identity = b"".join(
@@ -51,22 +50,24 @@ class HeaderEncoder:
         return self._encoded
 
 
-# Tag and length of RangeResponse.kvs by the size of a key-value. Sizes repeat, so a long list shares these
-# objects. Larger sizes are rare and are not kept.
+# Cache of the encoded tag and length of RangeResponse.kvs, by key-value size. Sizes repeat, so a large
+# response shares these objects. Larger sizes are rare and are not cached.
 _KV_PREFIXES: Final[dict[int, bytes]] = {}
 _CACHED_SIZE_MAX: Final = 1 << 14
 
-# Smaller lists are joined before they are sent, which is faster.
+# Range responses below this size are joined before sending, which is faster than sending parts.
 LIST_BYTES_MIN: Final = 1 << 16
-# Less than this is cheaper to join than to queue in parts.
+# Chunks below this size are cheaper to join than to queue as separate parts.
 JOINED_BYTES_MAX: Final = 1 << 18
-# Copying a key-value of this size costs more than queueing it as a part of its own.
+# From this size on, copying a key-value costs more than queueing it as a separate part.
 PART_BYTES_MIN: Final = 1024
 
 
 def encode_range(header: bytes, kvs: list[bytes], count: int, more: bool) -> bytes:
-    """Encode a RangeResponse from its header field (or nothing) and serialized key-values. They are copied
-    once."""
+    """Encode a RangeResponse from an encoded header, which may be empty, and serialized key-values.
+
+    The key-values are copied only once.
+    """
     tail = range_tail(count, more)
     if len(kvs) == 1:
         return encode_single(header, kvs[0], tail)
@@ -89,13 +90,13 @@ def encode_list(kvs: list[bytes], count: int, more: bool) -> EncodedList:
 
 
 def range_tail(count: int, more: bool) -> bytes:
-    """Encode the fields behind the key-values of a RangeResponse."""
+    """Encode `more` and `count`, the fields that follow the key-values in a RangeResponse."""
     tail = b"\x18\x01" if more else b""
     return tail + b"\x20" + encode_varint(count) if count else tail
 
 
 def kv_fields(kvs: list[bytes]) -> list[bytes]:
-    """Return the key-values, each behind its tag and length as a field of a RangeResponse."""
+    """Return the key-values as RangeResponse fields, each preceded by a part with its tag and length."""
     parts = []
     for kv in kvs:
         prefix = _KV_PREFIXES.get(len(kv))
@@ -128,7 +129,7 @@ def encode_stream_chunk(header: bytes, kvs: list[bytes], tail: bytes) -> list[by
 
 
 def encode_single(header: bytes, kv: bytes, tail: bytes = b"\x20\x01") -> bytes:
-    """Encode a RangeResponse with one key-value. The default `tail` is that of a lookup by key."""
+    """Encode a RangeResponse with one key-value. The default `tail` encodes `count = 1`."""
     return b"%b\x12%b%b%b" % (header, encode_varint(len(kv)), kv, tail)
 
 
@@ -138,9 +139,9 @@ def encode_renewal(header: bytes, lease_id: int, ttl: int) -> bytes:
 
 
 def single_key(data: bytes) -> tuple[bytes, bool] | None:
-    """Parse a RangeRequest for one short key. Return key and `serializable`, or None for any other request.
+    """Parse a RangeRequest for one short key. Return (key, serializable), or None for other requests.
 
-    Most reads have this form. Parsing it here takes a tenth of the time of parsing a message and checking its
+    Most reads have this form. Parsing it by hand is ten times faster than decoding a message and checking its
     fields.
     """
     size = len(data)

@@ -1,7 +1,7 @@
-"""The router: finds the method of a call by its path and does the checks that all methods share.
+"""The gRPC router: finds the method for an RPC's path and runs the checks that all methods share.
 
-The checks are in etcd's order, so that a call with two errors gets the same status: capabilities of the
-cluster, learner, version of the client, known leader. All further checks belong to the method.
+The checks run in etcd's order, so that an RPC with two problems gets the same status as in etcd: cluster
+capabilities, learner status, client version, presence of a leader. Each method does any further checks.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from etcdpy.rpc.grpc.errors import RpcError
     from etcdpy.rpc.grpc.member_view import RoutedMember
 
-# A stream that requires a leader is ended after this many checks without one. They are one election timeout
-# apart, so a single election does not end it.
+# A stream that requires a leader is aborted after this many consecutive checks find none. The checks are one
+# election timeout apart, so a single election does not abort the stream.
 LEADERLESS_CHECKS_MAX: Final = 3
 
 
@@ -66,9 +66,9 @@ class OnLearner(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """One RPC. `handler` receives the call and the request, which is empty for a BIDI_STREAM.
+    """A gRPC method. `handler` receives the call and the request, which is empty for a BIDI_STREAM.
 
-    With `writes`, the call waits for its turn while its client has many proposals.
+    If `writes` is set, the RPC is delayed while its client has too many proposals in flight.
     """
 
     path: str
@@ -87,11 +87,11 @@ class LeaderRequirement:
         self._checks_without_leader = 0
 
     def add(self, call: Call) -> None:
-        """Add a stream. It is removed when it has ended."""
+        """Track a stream that requires a leader. It is dropped automatically after it ends."""
         self._calls.add(call)
 
     def check(self) -> None:
-        """Check for a leader. Must be called once per election timeout."""
+        """Abort the tracked streams if the leader stays missing. Call this once per election timeout."""
         self._calls = {call for call in self._calls if not call.closed}
         if self._member.leader_id:
             self._checks_without_leader = 0
@@ -107,8 +107,9 @@ class LeaderRequirement:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Router:
-    """All methods by path. A transport looks up the `method` when the headers have arrived, and calls `start`
-    when the method can be called.
+    """Dispatches RPCs to their methods by path.
+
+    A transport calls `method` when the headers arrive, and `start` once the handler can be invoked.
     """
 
     def __init__(self, member: RoutedMember, methods: Iterable[Method]) -> None:
@@ -118,7 +119,7 @@ class Router:
         self._methods = {method.path: method for method in methods}
         self.metrics = CallMetrics(self._methods.values())
         self.clock: Callable[[], float] | None = None
-        """Set if calls are timed: for `--metrics=extensive`, or to warn of slow calls."""
+        """The clock for timing RPCs. Set only for `--metrics=extensive` or slow request warnings."""
         self._services = frozenset(path[1:].rpartition("/")[0] for path in self._methods)
         self.leader_requirement = LeaderRequirement(member)
 
@@ -132,11 +133,11 @@ class Router:
         return self._methods.get(path)
 
     def unknown(self, path: str) -> RpcError:
-        """Return the error for a path without a method."""
+        """Return the error for a path that matches no method."""
         return unknown_path(path, self._services)
 
     def start(self, method: Method, call: Call, data: bytes = b"") -> None:
-        """Count the call, check it, and pass it to its method. An error of either ends the call."""
+        """Count the RPC, run the shared checks, and invoke its handler. Any request error fails the RPC."""
         member, metadata, counts = self._member, call.metadata, call.counts
         counts.started += 1
         counts.received_bytes += len(data)
@@ -163,7 +164,7 @@ class Router:
             if metadata and member.state.auth.is_enabled and self._wait_for_token(method, call, data):
                 return
             client = call.client
-            # Most calls pass without a look at the method, whose attributes are slow to read.
+            # Check the cheap counters first, so that most RPCs skip the slow read of `method.writes`.
             if (
                 client.waiting
                 or client.write_bytes * client.shared.writers >= WRITE_BYTES_MAX
@@ -187,12 +188,11 @@ class Router:
         method.handler(call, data)
 
     def _wait_for_token(self, method: Method, call: Call, data: bytes) -> bool:
-        """Delay the call if this member may not have applied the login that created its token; return whether
-        it is delayed.
+        """Delay the RPC if this member may not have applied its token's login yet. Return whether it did.
 
-        The client may have logged in at a member that is ahead. The login was committed before the client
-        received the token, so it is applied here as soon as a linearizable read can be served. That also ends
-        the wait for a token that no entry has created.
+        The client may have logged in on a member that is further ahead. The login was committed before the
+        client received the token, so it has been applied here once a linearizable read is confirmed. Waiting
+        for that confirmation also bounds the delay for an invalid token.
         """
         token = token_of(call)
         index = 0 if token is None else self._member.state.auth.required_index(token)
@@ -200,8 +200,7 @@ class Router:
             return False
 
         def start_call(failure: Exception | None) -> None:
-            # After a failure, for example without a quorum, the token is checked against the state of this
-            # member.
+            # If the confirmation failed, for example without a quorum, check the token against local state.
             if call.closed:
                 return
             try:
@@ -218,7 +217,7 @@ class Router:
 
 def _fail(method: Method, call: Call, data: bytes, error: Exception) -> None:
     if isinstance(error, DecodeError) and method.kind is Kind.UNARY:
-        # As in etcd, such a call is not counted.
+        # As in etcd, a unary RPC whose request cannot be decoded is not counted in the metrics.
         call.counts.started -= 1
         call.counts.received_bytes -= len(data)
         call.counts = UNCOUNTED

@@ -1,12 +1,11 @@
 """Access rules for HTTP on the client port: host whitelist, CORS headers and client certificates.
 
-Without TLS, the Host header must be in the whitelist. This prevents DNS rebinding, where another site lets
-its own name resolve to the address of this server (CVE-2018-5702). The gateway ignores the user in a client
-certificate. So it rejects clients with such a certificate while auth is enabled.
+Without TLS, the Host header must be in the whitelist. This prevents DNS rebinding, in which another site
+makes its own name resolve to this server's address (CVE-2018-5702). The gateway ignores the common name in
+client certificates, so it rejects certificates that have one while auth is enabled.
 
-A member on loopback trusts every program of its machine, but not the web pages that a browser there shows.
-They are recognised by the Origin header, and are refused unless they come from the machine itself or the
-settings allow them.
+A member on loopback trusts local programs, but not web pages that run in a local browser. Requests from web
+pages are recognized by their Origin header, and are rejected unless the origin is local or allowed by a flag.
 """
 
 from __future__ import annotations
@@ -79,12 +78,12 @@ class HttpAccess:
         return None
 
     def check_page(self, request: Request, origin: str) -> Response | None:
-        """Return the error response for a web page of another site that no flag allows, otherwise None."""
+        """Return a 403 response if `origin` is another site that no flag allows, otherwise None."""
         host, full_origin = _parse_origin(origin)
         if (
             is_loopback(host)
             or not self._trusted_pages.isdisjoint((WILDCARD, full_origin, host))
-            # The certificate proves that the name of the page belongs to this server.
+            # A same-origin HTTPS request is safe: our certificate proves that the host name is ours.
             or (request.is_secure and origin == f"https://{request.host}")
         ):
             return None
@@ -111,9 +110,9 @@ def host_name(host: str) -> str:
 
 
 def _parse_origin(origin: str) -> tuple[str, str]:
-    """Return the host name in an Origin header, and the origin as `--cors` has it: always with a port.
+    """Return the host name of an Origin header, and the origin in `--cors` form, which includes the port.
 
-    Pages without a host, for example files, have the origin "null". Only `--cors=*` allows them.
+    Pages without a host, such as local files, have the origin "null". Only `--cors=*` allows them.
     """
     try:
         url = urlsplit(origin)
@@ -130,7 +129,7 @@ def _quoted(text: str) -> str:
 
 
 def _has_common_name(request: Request) -> bool:
-    from etcdpy.tls.identity import common_name  # a member without TLS does not load `cryptography`
+    from etcdpy.tls.identity import common_name  # lazy: avoids loading `cryptography` without TLS
 
     connection = request.get_extra_info("ssl_object")
     certificate = None if connection is None else connection.getpeercert(binary_form=True)

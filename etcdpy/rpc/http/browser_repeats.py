@@ -1,7 +1,8 @@
-"""Refuses the copies of the console's requests that a browser sends by itself.
+"""Rejects duplicates of console requests that the browser resends automatically.
 
-When a connection that was used before ends without a response, browsers send the request again, also a POST.
-A page cannot prevent that. So the console gives each request a random id, and a member accepts each id once.
+When a reused connection closes without a response, browsers resend the request, even a POST, and a page
+cannot prevent this. The console therefore gives each request a random ID, and a member accepts each ID only
+once.
 """
 
 from __future__ import annotations
@@ -18,20 +19,20 @@ if TYPE_CHECKING:
     from etcdpy.http1.messages import Response
 
 HEADER: Final = "x-console-request"
-# A page usually sends a few requests per second, and the copy follows as soon as the connection ends.
+# Number of request IDs kept. A page sends a few requests per second, and duplicates arrive immediately.
 IDS_MAX: Final = 4096
 ID_LENGTH_MAX: Final = 64
 TEXT_REPEATED: Final = "The connection was lost before the response. A change may have been applied."
 
 
 class BrowserRepeats:
-    """The ids of the newest requests."""
+    """Detects duplicate requests by remembering the most recent request IDs."""
 
     def __init__(self) -> None:
         self._ids: OrderedDict[str, None] = OrderedDict()
 
     def check(self, headers: Mapping[str, str]) -> Response | None:
-        """Record the id of a request, if it has one. Return an error response if the id is known."""
+        """Record the request's ID, if it has one. Return an error response if the ID was seen before."""
         request_id = headers.get(HEADER, "")[:ID_LENGTH_MAX]
         if request_id in self._ids:
             return rpc_error_response(RpcError(Code.UNAVAILABLE, TEXT_REPEATED))

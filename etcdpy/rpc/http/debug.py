@@ -48,9 +48,9 @@ _TEXT = {"X-Content-Type-Options": "nosniff"}
 
 
 def log_level_route(log: Logger) -> tuple[str, Handler]:
-    """Return the path and the handler that changes the log level.
+    """Return the path and handler of the endpoint that changes the log level.
 
-    The endpoint exists in etcd 3.4. Here it is served together with the profiles.
+    The endpoint comes from etcd 3.4. It is enabled together with the pprof endpoints.
     """
 
     async def change(request: Request) -> Response:
@@ -72,7 +72,7 @@ def _parse_level(body: bytes) -> str:
     fields = json.loads(body)
     if not isinstance(fields, dict):
         raise ValueError("not a JSON object")
-    # Go's decoder ignores the case of names.
+    # Match the field name case-insensitively, as Go's JSON decoder does.
     level = next((value for name, value in fields.items() if name.lower() == "level"), "")
     if not isinstance(level, str):
         raise ValueError("the level is not a string")

@@ -1,13 +1,11 @@
-"""The JSON gateway: serves the gRPC methods of etcd as POST requests below `/v3/`.
+"""The JSON gateway, which serves etcd's gRPC methods as POST requests under `/v3/`.
 
-A request becomes a `Call` for the same router that gRPC uses, in the same process. So both use the same
-services and checks. Behaviour and error bodies are those of etcd 3.6; `docs/compatibility.md` lists the
-differences to 3.5.
+Each request becomes an in-process `Call` on the gRPC router, so the gateway and gRPC share services and
+checks. Behaviour and error bodies match etcd 3.6; `docs/compatibility.md` lists the differences from 3.5.
 
-The response to a unary call is one JSON object. A stream is sent in chunks, one line `{"result":...}` for
-each message. The client sends the messages of its stream as consecutive JSON objects, and receives responses
-while it is still sending. Unread responses count as `pending_bytes`, and calls wait for memory and for their
-turns, as in gRPC.
+A unary response is one JSON object. A response stream is chunked, with one `{"result":...}` line per message.
+A request stream is a sequence of JSON objects, and the client receives responses while it is still sending.
+Unread responses count as `pending_bytes`, and backpressure applies as it does in gRPC.
 """
 
 from __future__ import annotations
@@ -52,17 +50,17 @@ if TYPE_CHECKING:
     from etcdpy.rpc.grpc.router import Method, Router
 
 PREFIX = "/v3/"
-# The prefix of releases before 3.4, which is still served.
+# The path prefix used before etcd 3.4, which is still served.
 OLD_PREFIX = "/v3beta/"
-# Base64 needs a third more bytes than the data, and some clients add line breaks.
+# Allowed JSON bytes per protobuf byte. Base64 adds a third, and some clients add line breaks.
 JSON_PER_BYTE = 2
-# Maximum number of commas in a message. Each value takes about a microsecond to parse. Requests within the
-# limits of a Txn have less than a tenth of this.
+# Maximum number of JSON values per message, estimated by counting commas. Each value takes about a
+# microsecond to parse. A Txn within the usual limits has less than a tenth of this.
 VALUES_MAX = 100_000
-# TCP cannot distinguish a client that half-closes its connection from one that has disconnected. Calls are
-# cancelled after this time, because a watch or a lock would otherwise wait forever.
+# An RPC is cancelled this long after the client half-closes its connection. TCP cannot distinguish a
+# half-close from a disconnect, so a watch or lock would otherwise wait forever.
 HALF_CLOSED_SECONDS = 1.0
-# The JSON that one step of the scheduler produces at most.
+# Maximum bytes of JSON produced in one scheduler step.
 SLICE_BYTES = 256 * 1024
 
 HTTP_STATUS = {
@@ -101,7 +99,7 @@ _HTTP_HEADERS = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """A path of the gateway: the gRPC method and its message types."""
+    """A gateway route: a gRPC method with its request and response types."""
 
     method: Method
     request_type: type[Message]
@@ -109,7 +107,7 @@ class Route:
 
 
 class Gateway:
-    """Serves requests below `/v3/`."""
+    """The JSON gateway, which serves requests under `/v3/`."""
 
     def __init__(self, router: Router, receive_bytes_max: int) -> None:
         self._router = router
@@ -127,7 +125,7 @@ class Gateway:
         return path.startswith((PREFIX, OLD_PREFIX))
 
     async def handle(self, request: Request) -> Response | None:
-        """Run the call of a request and send its response."""
+        """Run the RPC for an HTTP request and send its response."""
         path = request.path
         if path.startswith(OLD_PREFIX):
             path = PREFIX + path.removeprefix(OLD_PREFIX)
@@ -166,14 +164,14 @@ class Gateway:
             call.release()
 
     def _new_call(self, request: Request, route: Route, metadata: dict[str, str]) -> GatewayCall:
-        """Return the call of a request."""
+        """Create the `GatewayCall` for an HTTP request."""
         client = client_of(request, self._router.backpressure)
         call = GatewayCall(route.method.path, metadata, request.remote, None, client)
         call.transport = request.transport
         return call
 
     async def _receive(self, request: Request, route: Route, call: GatewayCall) -> bytes:
-        """Return the only request of a call as protobuf bytes. Raises RpcError."""
+        """Read the request body and return it as a serialized protobuf message. Raises RpcError."""
         body, size_max = request.body, self.message_bytes_max
         if not body.is_complete and (body.length or 0) <= size_max:
             await call.wait_to_receive(size_max if body.length is None else body.length)
@@ -226,7 +224,7 @@ class Gateway:
     async def _encode_in_turns(
         self, route: Route, call: GatewayCall, message: bytes
     ) -> AsyncIterator[tuple[str, bool]]:
-        """Yield slices of JSON, each with whether it is the last one. Each is a step of the scheduler."""
+        """Yield (JSON slice, is_last) pairs for a message, encoding one slice per scheduler step."""
         steps = encode_in_steps(route.response_type, message, 0, len(message))
         is_last = False
         while not is_last:
@@ -294,7 +292,7 @@ class Gateway:
     async def _write_results(
         self, request: Request, route: Route, call: GatewayCall, messages: list[bytes]
     ) -> None:
-        """Write a line for each message of a stream. Short lines share one write."""
+        """Write one JSON line per stream message, batching short lines into a single write."""
         lines: list[bytes] = []
         for message in messages:
             slices = await self.encode_response(route, call, message)
@@ -313,9 +311,10 @@ class Gateway:
             await request.write(*lines)
 
     async def _read_stream(self, request: Request, route: Route, call: GatewayCall) -> None:
-        """Pass the client's messages to the service.
+        """Read the client's request stream and pass each message to the service.
 
-        A malformed message is handled like the end of the stream, but if it is the first one, the call fails.
+        A malformed first message fails the RPC. A later malformed message is treated as the end of the
+        stream.
         """
         splitter = JsonSplitter(JSON_PER_BYTE * self._receive_bytes_max)
         has_received = False
@@ -340,7 +339,7 @@ class Gateway:
 
 
 async def _write_converted(request: Request, call: GatewayCall) -> None:
-    """Write the pieces of a long reply as they come. If the call fails, the client must not see an end."""
+    """Stream the JSON of a large Range response. On failure, abort so that the client sees truncation."""
     await request.start_response({"Content-Type": JSON, **_FROM_GRPC})
     while not call.closed or call.status.code is Code.OK:
         if pieces := call.take_messages():
@@ -354,7 +353,7 @@ async def _write_converted(request: Request, call: GatewayCall) -> None:
 
 
 def _encode_slice(steps: Iterator[str], encoded: asyncio.Future[tuple[str, bool]]) -> None:
-    """Set the result of `encoded` to the next slice and whether it is the last, unless it is cancelled."""
+    """Encode the next JSON slice and resolve `encoded` with (slice, is_last), unless it is cancelled."""
     if encoded.done():
         return
     pieces: list[str] = []
@@ -372,12 +371,12 @@ def _encode_slice(steps: Iterator[str], encoded: asyncio.Future[tuple[str, bool]
 
 
 def client_of(request: Request, shared: Backpressure) -> Client:
-    """Return the client of a request. A connection of HTTP/1.1 has one at a time, so each is a client."""
+    """Return the backpressure `Client`: one per HTTP/2 connection, or a new one per HTTP/1.1 request."""
     return request.client if isinstance(request, Http2Request) else Client(shared, request.remote)
 
 
 def metadata_of(headers: Mapping[str, str]) -> dict[str, str]:
-    """Return the metadata of a call from HTTP headers with names in lower case."""
+    """Convert HTTP headers, keyed by lower-case name, into gRPC metadata."""
     metadata: dict[str, str] = {}
     for name, value in headers.items():
         if name == "authorization":
@@ -404,7 +403,7 @@ def _invalid_argument(error: MalformedJson) -> RpcError:
 
 
 def rpc_error_response(status: RpcError) -> Response:
-    """Return the HTTP response for the status of a failed call."""
+    """Return the HTTP response for a failed RPC's status."""
     headers = {"WWW-Authenticate": status.message} if status.code is Code.UNAUTHENTICATED else None
     return Response(HTTP_STATUS[status.code], _status_body(status), JSON, headers)
 

@@ -1,4 +1,4 @@
-"""A call over the JSON gateway: queues the messages of the service until they are written."""
+"""An RPC over the JSON gateway, which queues the service's responses until they are written."""
 
 from __future__ import annotations
 
@@ -18,21 +18,22 @@ if TYPE_CHECKING:
     from etcdpy.rpc.grpc.backpressure import Client
     from etcdpy.rpc.http.gateway_range import RangeJson
 
-# Size of the messages of a stream that are sent with one write.
+# Queued stream messages are batched into one write until they reach this size.
 WRITE_BYTES_MAX = 256 * 1024
-# A message of a stream or a WebSocket is converted whole: it is in memory as protobuf, text and encoded text.
+# Memory multiplier for stream and WebSocket messages, which are held as protobuf, text and encoded text.
 WHOLE_MESSAGE_COPIES = 4
 
 
 class GatewayCall(Call):
-    """A call over the JSON gateway. The service uses the methods of `Call`, the gateway the others.
+    """An RPC over the JSON gateway.
 
-    The gateway calls `release` at the end.
+    The service uses the methods of `Call`. The gateway uses the remaining methods, and must call `release` at
+    the end.
 
     Attributes:
-        copies: how many times its size a message takes in memory until it is written.
-        range_json: set for a Range whose long reply is converted while it is read.
-        is_converted: whether such a reply has begun. The queued messages are pieces of JSON then.
+        copies: the memory that a message occupies until it is written, as a multiple of its size.
+        range_json: set for a Range RPC, to convert a large response to JSON incrementally.
+        is_converted: whether incremental conversion has started. The queue then holds JSON fragments.
     """
 
     __slots__ = (
@@ -78,14 +79,14 @@ class GatewayCall(Call):
         self._has_request_ended = False
         self._status: RpcError | None = None
         self._timer: asyncio.TimerHandle | None = None
-        # The clock of `started_at`.
+        # The clock that `started_at` was read from.
         self.clock: Callable[[], float] = time.perf_counter
         self.transport: asyncio.BaseTransport | None = None
 
-    # Used by the service.
+    # Methods called by the service.
 
     def reply(self, message: bytes) -> None:
-        """Queue the only message and end the call."""
+        """Queue the response of a unary RPC and end the RPC."""
         self.send(message)
         self.finish()
 
@@ -104,34 +105,34 @@ class GatewayCall(Call):
 
     @property
     def supports_long_reply(self) -> bool:
-        """True, so that large ranges are read in steps."""
+        """Always True, so that large ranges are read incrementally."""
         return True
 
     def memory_of(self, size: int, part: object) -> int:
-        """Return the memory of a message and its copies. The gateway shares nothing between calls."""
+        """Return the memory needed for a message and its copies. Gateway RPCs share no buffers."""
         return self.copies * size
 
     def memory_of_long_reply(self, size: int) -> int:
-        """Return the memory of the whole message, unless it is converted while it is read."""
+        """Return the memory needed for the whole response, or 0 if it is converted incrementally."""
         return self.copies * size if self.range_json is None else 0
 
     def _reserve(self, total: int) -> None:
-        # A message of any size has to pass at some time. It must not take the memory of all other clients.
+        # Cap the reservation: a huge message must get through eventually without starving other clients.
         total = min(total, self.client.shared.short_bytes)
         self.client.reserve(total - self._reserved_bytes)
         self._reserved_bytes = total
 
     def start_long_reply(self, size: int) -> None:
-        """Begin to convert or to collect the message."""
+        """Start a large response, either converting it to JSON incrementally or buffering it whole."""
         if self.range_json is None:
             self._long_reply = BytesIO()
             self._reserve(self.copies * size)
         else:
             self.counts.sent(size)
-            self.is_converted, self.copies = True, 2  # the other one is in the transport
+            self.is_converted, self.copies = True, 2  # the second copy is in the transport's buffer
 
     def continue_long_reply(self, parts: Sequence[bytes]) -> None:
-        """Add the next bytes of the message."""
+        """Add the next bytes of the response started by `start_long_reply`."""
         if self._long_reply is not None:
             self._long_reply.writelines(parts)
         elif self.range_json is not None and not self.closed and (chunk := b"".join(parts)):
@@ -154,7 +155,7 @@ class GatewayCall(Call):
             self._status = status
             self._long_reply = None
             self.client.shared.stop_receiving(self)
-            # These are reference cycles between call and service.
+            # Break the reference cycles between the call and the service.
             self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
             self._count(status.code)
             self._readable.set()
@@ -171,11 +172,11 @@ class GatewayCall(Call):
             self.counts.ended(self.clock() - self.started_at)
 
     def pause_reading(self) -> None:
-        """Stop reading messages of the client."""
+        """Stop reading messages from the client."""
         self._readable.clear()
 
     def resume_reading(self) -> None:
-        """Read messages again."""
+        """Resume reading messages from the client."""
         self._readable.set()
 
     @property
@@ -188,16 +189,16 @@ class GatewayCall(Call):
         """Whether the call has ended."""
         return self._status is not None
 
-    # Used by the gateway.
+    # Methods called by the gateway.
 
     @property
     def status(self) -> RpcError:
-        """Status of a closed call."""
+        """The final gRPC status. Only valid once the call is closed."""
         assert self._status is not None, f"{self.path} has not ended"
         return self._status
 
     def start_deadline(self) -> None:
-        """Start the timer for the deadline. A deadline that has passed ends the call."""
+        """Start the deadline timer, or fail the call immediately if the deadline has passed."""
         if self.deadline is not None:
             loop = asyncio.get_running_loop()
             if self.deadline <= loop.time():
@@ -216,11 +217,11 @@ class GatewayCall(Call):
         self._reserve(0)
         self.client.shared.request_bytes -= self._request_bytes
         self._request_bytes = 0
-        if self.client.engine is None:  # the client has no other calls
+        if self.client.engine is None:  # an HTTP/1.1 `Client` has only this call
             self.client.drop_ended_calls()
 
     async def wait_to_receive(self, size: int) -> None:
-        """Wait until there is memory for a request of this size, or the call has ended."""
+        """Wait until the memory budget admits a request of `size` bytes, or until the call ends."""
         client = self.client
         if size <= SMALL_BYTES:
             return
@@ -237,13 +238,13 @@ class GatewayCall(Call):
             await self._readable.wait()
 
     def received(self, size: int) -> None:
-        """Count the only request, which has arrived, in place of the memory that was reserved for it."""
+        """Replace the memory reservation for the request with its actual size, now that it has arrived."""
         self.client.shared.stop_receiving(self)
         self.client.shared.request_bytes += size
         self._request_bytes += size
 
     def abort(self, error: RpcError) -> None:
-        """End the call with a status that does not come from its service."""
+        """End the call with an error raised by the transport rather than by the service."""
         self._end_request()
         super().abort(error)
 
@@ -255,13 +256,13 @@ class GatewayCall(Call):
             self.on_message(data)
 
     def half_close(self) -> None:
-        """Notify the service that the client sends no more messages."""
+        """Notify the service that the client has finished sending messages."""
         self._end_request()
         if not self.closed and self.on_half_close is not None:
             self.on_half_close()
 
     def _end_request(self) -> None:
-        """Count the end of a request stream as one more message, like `Http2Call`."""
+        """Count the end of a request stream as one received message in the metrics, like `Http2Call`."""
         if not self.closed and not self._has_request_ended:
             self._has_request_ended = True
             self.counts.received += 1

@@ -77,7 +77,7 @@ def encode_in_steps(kind: type[Message], data: bytes, start: int, end: int) -> I
         if found is None:
             continue
         if not is_repeated and (write is not encode or found[0].count > 1 or len(found) > 1):
-            # A scalar may be zero, and a later occurrence of a field is merged into an earlier one.
+            # Parse the field fully: a scalar may be zero, and repeated occurrences must be merged.
             value = getattr(kind.FromString(b"".join([data[run.start : run.end] for run in found])), name)
             if not value and not has_presence:
                 continue
@@ -98,7 +98,7 @@ def encode_in_steps(kind: type[Message], data: bytes, start: int, end: int) -> I
 
 
 def _write_key_value(kv: KeyValue) -> str:
-    """Return the same as `encode`, but faster. Lists and events consist mostly of these messages."""
+    """Encode a KeyValue like `encode`, but faster. Ranges and watch events consist mostly of these."""
     text = f',"key":{_write_bytes(key)}' if (key := kv.key) else ""
     if number := kv.create_revision:
         text += f',"create_revision":"{number}"'
@@ -154,7 +154,7 @@ def _writer(field: FieldDescriptor) -> Callable[[Any], str]:
     if field.message_type is KeyValue.DESCRIPTOR:
         return _write_key_value
     if field.message_type is not None:
-        # `encode` looks the mapping up at run time, because a Txn may contain another Txn.
+        # `encode` looks up the mapping lazily, because the types are recursive: a Txn may contain a Txn.
         return encode
     if field.enum_type is not None:
         names = {number: f'"{value.name}"' for number, value in field.enum_type.values_by_number.items()}
@@ -167,7 +167,7 @@ def _writer(field: FieldDescriptor) -> Callable[[Any], str]:
 
 @dataclass(frozen=True, slots=True)
 class _FieldMapping:
-    """How a field is decoded."""
+    """The information needed to decode one protobuf field from JSON."""
 
     name: str
     field: FieldDescriptor
@@ -177,11 +177,11 @@ class _FieldMapping:
 
 @dataclass(frozen=True, slots=True)
 class _MessageMapping:
-    """How a message type is encoded and decoded.
+    """The precomputed information needed to encode and decode one message type.
 
     Attributes:
-        fields: for encoding, in order: name, quoted name with colon, encoder, is repeated, has presence.
-        by_name: for decoding, by both names of each field.
+        fields: for encoding, in order: (name, quoted name with colon, encoder, is_repeated, has_presence).
+        by_name: for decoding; each field appears under its proto name and its JSON name.
     """
 
     fields: tuple[tuple[str, str, Callable[[Any], str], bool, bool], ...]
@@ -191,7 +191,7 @@ class _MessageMapping:
 _mappings: dict[str, _MessageMapping] = {}
 
 
-def _mapping(descriptor: Any) -> _MessageMapping:  # protobuf's stubs give it two types
+def _mapping(descriptor: Any) -> _MessageMapping:  # Any: protobuf's stubs have two descriptor types
     mapping = _mappings.get(descriptor.full_name)
     if mapping is None:
         fields: list[FieldDescriptor] = list(descriptor.fields)
@@ -248,7 +248,7 @@ def _parse(text: bytes) -> Any:
 
 
 def _refuse_constant(name: str) -> None:
-    """Refuse NaN and Infinity, which are not JSON but accepted by Python's decoder."""
+    """Reject NaN and Infinity, which Python's decoder accepts although they are not valid JSON."""
     raise MalformedJson(f"syntax error: invalid value {name}")
 
 
@@ -258,12 +258,12 @@ def _keep_number(text: str) -> _Number:
 
 
 class _Number(str):
-    """The text of a number. It is converted later, after its length has been checked."""
+    """The text of a JSON number. It is converted only after its length has been checked."""
 
     __slots__ = ()
 
 
-# An object is parsed into a tuple of pairs, so that duplicate names are detected; an array into a list.
+# Objects are parsed into tuples of pairs, so that duplicate keys can be detected. Arrays become lists.
 _DECODER = json.JSONDecoder(
     object_pairs_hook=tuple, parse_int=_keep_number, parse_float=_keep_number, parse_constant=_refuse_constant
 )
@@ -346,7 +346,7 @@ def _read_bytes(field: FieldDescriptor, value: Any) -> bytes:
     text = _read_string(field, value)
     if "-" in text or "_" in text:
         if "+" in text or "/" in text:
-            raise _invalid(field, value)  # the alphabets must not be mixed
+            raise _invalid(field, value)  # standard and URL-safe base64 must not be mixed
         text = text.replace("-", "+").replace("_", "/")
     # Line breaks are ignored, but etcd includes them in the length that decides whether padding is expected.
     is_padded = len(text) % 4 == 0
@@ -372,7 +372,7 @@ def _read_integer(field: FieldDescriptor, value: Any) -> int:
 
 
 def _read_decimal(field: FieldDescriptor, value: str) -> int:
-    """Return a number with a fraction or an exponent, if its value is an integer."""
+    """Convert a number with a fraction or an exponent to an int. Non-integer values are rejected."""
     if _NUMBER.fullmatch(value) is None:
         raise _invalid(field, value)
     number = Decimal(value)
@@ -434,7 +434,7 @@ class JsonSplitter:
 
     @property
     def is_empty(self) -> bool:
-        """Whether there is no incomplete object."""
+        """Whether the buffer holds no partial object."""
         return not self._buffer
 
     def feed(self, data: bytes) -> Iterator[bytes]:

@@ -1,4 +1,4 @@
-"""Converts a RangeResponse to JSON while it is read from the store, so that it is never in memory whole."""
+"""Converts a RangeResponse to JSON while it is read from the store, so that it is never fully in memory."""
 
 from __future__ import annotations
 
@@ -12,14 +12,17 @@ _KVS_START: Final = '"kvs":['
 
 
 class RangeJson:
-    """The JSON of one response. Its chunks are the header, any number of runs of key-values, and the rest."""
+    """Incrementally converts one RangeResponse to JSON.
+
+    The input chunks are the header, then any number of runs of key-values, then the remaining fields.
+    """
 
     def __init__(self) -> None:
         self._has_started = False
         self._is_in_kvs = False
 
     def convert(self, chunk: bytes) -> bytes:
-        """Return the JSON that follows for a chunk, which must not be empty."""
+        """Return the JSON fragment for the next protobuf chunk, which must not be empty."""
         fields = encode(RangeResponse.FromString(chunk))[1:-1]
         before = "," if self._has_started else "{"
         was_in_kvs, self._is_in_kvs, self._has_started = self._is_in_kvs, chunk[0] == _KVS_TAG, True
@@ -30,5 +33,5 @@ class RangeJson:
         return (before + fields).encode()
 
     def end(self) -> bytes:
-        """Return the end of the JSON."""
+        """Return the closing brackets of the JSON response."""
         return b"]}" if self._is_in_kvs else b"}"

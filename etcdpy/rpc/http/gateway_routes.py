@@ -1,4 +1,4 @@
-"""The paths of the JSON gateway below `/v3/`, by gRPC method. Some methods also have an old path."""
+"""The JSON gateway's paths under `/v3/`, by gRPC method. Some methods also have a legacy path."""
 
 from __future__ import annotations
 

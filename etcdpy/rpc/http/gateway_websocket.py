@@ -1,9 +1,9 @@
 """The JSON gateway over WebSocket, which lets browsers use bidirectional streams.
 
-The text messages of the client together are its stream of requests. Each text message of the server is one
-response. Browsers cannot set headers for a WebSocket, so the token may also be the sub-protocol after
-`Bearer`, or the cookie `token`. In etcd, calls with a single request wait until the client closes the
-connection; here they start with the first message.
+The client's text messages, concatenated, form the request stream. Each text message from the server is one
+response. Browsers cannot set headers on a WebSocket, so the token may also be sent as the subprotocol that
+follows `Bearer`, or in the `token` cookie. An RPC with a single request starts at the first message, whereas
+etcd waits until the client closes the connection.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ StartCall = Callable[[GatewayCall, bytes], None]
 
 
 class WebSocketCall:
-    """One call over one WebSocket."""
+    """Runs one RPC over a WebSocket connection."""
 
     def __init__(self, codec: Codec, route: Route, call: GatewayCall) -> None:
         self._codec = codec
@@ -72,7 +72,7 @@ class WebSocketCall:
         self._has_sent = False
 
     async def run(self, request: Http1Request, start_call: StartCall) -> Response | None:
-        """Run the call until it ends or the client disconnects. `start_call` passes it to the service."""
+        """Run the RPC until it ends or the client disconnects. `start_call` invokes the service."""
         from etcdpy.http1.websocket import WebSocket  # imported here because it is rarely needed
 
         socket = WebSocket(request, self._codec.message_bytes_max, PING_S, CLOSE_S)

@@ -1,7 +1,7 @@
 """The `/health`, `/livez` and `/readyz` endpoints, for load balancers and Kubernetes.
 
-`/health` returns one result as JSON. The other two run several checks, each of which also has its own path. A
-member is live if it can read its own data, and ready if it can serve clients.
+`/health` returns one result as JSON. `/livez` and `/readyz` run named checks, each of which also has its own
+path. A member is live if it can read its own data, and ready if it can serve clients.
 """
 
 from __future__ import annotations
@@ -153,7 +153,7 @@ class HealthEndpoints:
         return self._read_key(self._member.clock())
 
     def _read_key(self, arrived: float) -> str:
-        """Read a key. As in etcd, this is recorded as a Range that arrived at the given time."""
+        """Read a key as a health check. As in etcd, the metrics count a Range that began at `arrived`."""
         member = self._member
         began = member.clock()
         try:

@@ -21,11 +21,11 @@ _BROKEN_ESCAPE: Final = re.compile("%(?![0-9A-Fa-f]{2})")
 
 
 class HttpRouter:
-    """The HTTP routes of the client port or of a listener for metrics.
+    """Routes HTTP requests for the client port or a metrics listener.
 
     Args:
-        routes: handlers by path. A path that ends with a slash also matches all paths below it, except "/".
-        gateway: serves `/v3/`.
+        routes: handlers by path. A path with a trailing slash, other than "/", also matches its subpaths.
+        gateway: the JSON gateway, which serves `/v3/`.
         access: checks applied to each request; None allows every request.
     """
 

@@ -15,14 +15,14 @@ if TYPE_CHECKING:
 
     Source = Callable[[], Iterable[Family]]
 
-# The default level takes four times as long and saves only a tenth more.
+# zlib's default level takes four times as long and saves only another 10%.
 GZIP_LEVEL = 1
-# Makes zlib write the header of gzip.
+# This `wbits` value makes zlib write the gzip format.
 GZIP_WINDOW_BITS = 31
 
 
 class MetricsEndpoint:
-    """Collects the metrics of its sources for each request."""
+    """The `/metrics` handler, which collects metrics from its sources on every scrape."""
 
     def __init__(self, sources: Iterable[Source]) -> None:
         self._sources = tuple(sources)

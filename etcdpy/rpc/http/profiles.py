@@ -35,10 +35,10 @@ class Busy(Exception):
 
 
 def processor_profile(seconds: float) -> str:
-    """Sample the stacks of all threads. Blocks: it is called in its own thread.
+    """Sample the stacks of all threads for `seconds`. This blocks, so run it in its own thread.
 
-    Return a line for each stack, outermost frame first, with the number of samples: the format of flame graph
-    tools. Waiting threads are counted like running ones.
+    Return one line per stack, outermost frame first, followed by its sample count, as flame graph tools
+    expect. Waiting threads are counted like running ones.
     """
     stacks: Counter[str] = Counter()
     with _exclusive():
@@ -56,9 +56,9 @@ def processor_profile(seconds: float) -> str:
 
 
 def memory_profile(seconds: float) -> str:
-    """List the locations that allocated memory that is still in use. Blocks: it is called in its own thread.
+    """List the allocation sites of memory that is still in use. This blocks, so run it in its own thread.
 
-    Covers the given number of seconds, or the whole run if PYTHONTRACEMALLOC was set at the start.
+    The profile covers the next `seconds`, or the whole run if PYTHONTRACEMALLOC was set at startup.
     """
     with _exclusive():
         was_tracing = tracemalloc.is_tracing()
@@ -107,7 +107,7 @@ def threads() -> str:
 
 
 def memory_statistics() -> dict[str, object]:
-    """Return memory statistics that cost nothing to read, under Go's names."""
+    """Return memory statistics that are cheap to read, using Go's field names."""
     collected = [generation["collected"] for generation in gc.get_stats()]
     return {
         "Sys": _peak_bytes(),

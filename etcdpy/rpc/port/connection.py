@@ -1,9 +1,9 @@
 """One client connection: detects HTTP/2 or HTTP/1.1 and moves bytes between the socket and the protocol.
 
-HTTP/2 begins with a fixed preface; everything else is HTTP/1.1 and is handed over to `etcdpy.http1`. Received
-bytes go to the HTTP/2 engine. Its output is written once per turn of the event loop, however many calls were
-answered in it. A TLS connection starts in `etcdpy.rpc.port.tls_transport`, which does the handshake and
-supplies the name in the client's certificate.
+HTTP/2 begins with a fixed preface; anything else is HTTP/1.1 and is handed over to `etcdpy.http1`. For
+HTTP/2, received bytes go to the engine, and its output is written once per event loop iteration, however many
+RPCs completed. A TLS connection starts in `etcdpy.rpc.port.tls_transport`, which performs the handshake and
+supplies the common name of the client's certificate.
 """
 
 from __future__ import annotations
@@ -22,20 +22,21 @@ from etcdpy.server.errors import Stopped
 if TYPE_CHECKING:
     from etcdpy.rpc.port.port import Port
 
-# What the transport may buffer before it pauses the engine. The kernel's buffer keeps the network busy, and
-# data in the engine's queues is shared between connections.
+# The transport's write buffer limit, above which the engine is paused. It can be small: the kernel's buffer
+# keeps the network busy, and data left in the engine's queues is shared between connections.
 WRITE_BUFFER_BYTES: Final = 16 * 1024
-# A write may stay in the transport's buffer. While much does, writes are this small.
+# The reduced write size that is used while transport write buffers hold a lot of memory in total.
 SHORT_WRITE_BYTES: Final = 16 * 1024
-# Queued data that all connections together write before other work has a turn.
+# Maximum queued bytes that all connections together write before yielding to the event loop.
 TURN_WRITE_BYTES_MAX: Final = 1024 * 1024
-# What one connection may use of a turn of the event loop: a number of frames (a small request counts as one)
-# or TLS records, fewer if the responses are large, and one read of the socket. After a read of this size
-# uvloop would start the next one at once.
+# Per-connection budget for one event loop iteration: the frames (a small request counts as one) or TLS
+# records processed, the response bytes queued, and one socket read. After a read of `TURN_BYTES_MAX`, uvloop
+# would immediately read again.
 TURN_FRAMES_MAX: Final = 256
 TURN_RESPONSE_BYTES_MAX: Final = 1024 * 1024
 TURN_BYTES_MAX: Final = 240_000
-# While memory for requests is short, a connection whose writes wait is read rarely.
+# When request memory is low, a connection with waiting writes stops reading. It is rechecked every `PAUSE_S`,
+# and read at least every `PAUSE_S_MAX`.
 PAUSE_S: Final = 0.02
 PAUSE_S_MAX: Final = 1.0
 
@@ -44,12 +45,12 @@ class ServedProtocols(Enum):
     """The protocols that a listener serves: gRPC, other HTTP requests, or both."""
 
     ALL = auto()
-    GRPC = auto()  # HTTP has listeners of its own
+    GRPC = auto()  # HTTP is served on separate listeners
     HTTP = auto()
 
 
 class Connection(asyncio.Protocol):
-    """A connection: first undecided, then HTTP/2 or handed over to HTTP/1.1."""
+    """A client connection that detects its protocol, then serves HTTP/2 or hands over to HTTP/1.1."""
 
     __slots__ = (
         "_certificate_name",
@@ -89,8 +90,7 @@ class Connection(asyncio.Protocol):
         self._engine: Engine | None = None
         self.grpc: GrpcConnection | None = None
         self._is_in_engine = False
-        """The engine is running, and its output will be handled when it returns: no flush needs to be
-        scheduled."""
+        """Whether we are inside an engine call. Its caller handles the output, so no flush is needed."""
         self._is_over_budget = False
         self.is_flush_scheduled = False
         self.is_in_backlog = False
@@ -105,13 +105,13 @@ class Connection(asyncio.Protocol):
             transport.abort()  # type: ignore[attr-defined]  # uvloop's transports derive from nothing
 
     def start(self, transport: asyncio.BaseTransport) -> None:
-        """Start on a transport that is registered with the port."""
+        """Start serving a transport that is already registered with the port."""
         self.transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
         if self._is_secure and transport.get_extra_info("ssl_object").selected_alpn_protocol() == "h2":
             self._start_http2(b"")
 
     def data_received(self, data: bytes) -> None:
-        """Pass data to the engine, and flush its output now or with the responses of this turn."""
+        """Feed data to the engine, and flush its output now or at the end of this loop iteration."""
         engine = self._engine
         if engine is None:
             self._detect_protocol(data)
@@ -127,16 +127,16 @@ class Connection(asyncio.Protocol):
         ):
             self._continue_next_turn()
         if grpc is not None and grpc.calls:
-            # Calls are running, and this turn will probably answer many of them. Clients send a PING with
-            # almost every batch of requests; sending its acknowledgement with the responses saves a system
-            # call.
+            # Defer the flush, because many running RPCs will probably complete in this iteration. Clients
+            # send a PING with almost every batch of requests, and sending its acknowledgement together with
+            # the responses saves a system call.
             if engine.has_output or grpc.batching_calls:
                 self.schedule_flush()
         else:
             self.flush()
 
     def _continue_next_turn(self) -> None:
-        """Pause reading until the next turn of the loop, so that other connections are served."""
+        """Pause reading until the next event loop iteration, so that other connections are served."""
         if not self._is_over_budget:
             self._is_over_budget = True
             self.transport.pause_reading()
@@ -146,7 +146,7 @@ class Connection(asyncio.Protocol):
         engine = self._engine
         if engine is None:
             return
-        # Only for a while: the socket also has the window updates that the waiting writes may depend on.
+        # Limit the pause: the waiting writes may depend on WINDOW_UPDATE frames still in the socket.
         if (
             self.grpc is not None
             and self.grpc.should_pause
@@ -194,7 +194,7 @@ class Connection(asyncio.Protocol):
             self.flush()
 
     def schedule_flush(self) -> None:
-        """Flush at the end of this turn, together with other connections."""
+        """Schedule a flush at the end of this loop iteration, batched with other connections."""
         if not self._is_in_engine and not self.is_flush_scheduled:
             self.is_flush_scheduled = True
             self._port.flush_queue.add(self)
@@ -213,7 +213,7 @@ class Connection(asyncio.Protocol):
         if self.is_in_backlog or queue.written_bytes >= TURN_WRITE_BYTES_MAX:
             bytes_max = 0
         queued_before = engine.queued_bytes
-        # `on_writable` callbacks may queue more data. It is written in a later turn.
+        # `on_writable` callbacks may queue more data, which is written in a later iteration.
         self._is_in_engine = True
         data = engine.data_to_send(bytes_max)
         self._is_in_engine = False
@@ -242,7 +242,7 @@ class Connection(asyncio.Protocol):
             self._port.report.ended(reason, grpc.client.address, grpc.client.user, fault.reason)
 
     def close_unread(self) -> None:
-        """End the connection, because all clients together leave too many responses unread."""
+        """Close this connection because the total size of unread responses is over the limit."""
         engine, grpc = self._engine, self.grpc
         assert engine is not None and grpc is not None, "a connection without responses"  # noqa: PT018
         detail = "too many bytes of responses are not read"
@@ -281,18 +281,18 @@ class Connection(asyncio.Protocol):
             self.grpc.client.drop_ended_calls()
             self.grpc.shared.wake()
             self.grpc.batching_calls.clear()
-            self._engine = self.grpc = None  # reference cycles would keep the buffers until a collection
+            self._engine = self.grpc = None  # break reference cycles to free the buffers now
 
     @property
     def idle_since(self) -> float | None:
-        """Loop time of the last received data; None while a call is running."""
+        """The event loop time of the last received data, or None while an RPC is running."""
         engine = self._engine
         if engine is None:
             return self._opened_at
         return None if engine.open_streams else engine.received_at
 
     def tick(self, now: float) -> None:
-        """Check timeouts: of the engine, of the first bytes, and of closing."""
+        """Enforce the engine's timeouts and the timeouts for protocol detection and closing."""
         if self._closed_at is not None:
             if now >= self._closed_at + self._port.limits.closing_seconds:
                 self.transport.abort()
@@ -309,7 +309,7 @@ class Connection(asyncio.Protocol):
             self.transport.abort()
 
     def shutdown(self) -> None:
-        """Refuse new calls, end streams, and close the connection when the other calls have ended."""
+        """Refuse new RPCs, end bidirectional streams, and close once the remaining RPCs have finished."""
         if self._engine is None or self.grpc is None:
             self.transport.abort()
             return
@@ -338,24 +338,25 @@ class Connection(asyncio.Protocol):
 
 
 class Flushable(Protocol):
-    """A connection for the flush queue."""
+    """The interface that `FlushQueue` needs from a connection."""
 
     is_flush_scheduled: bool
-    """Set by the connection when it is added, cleared before `flush`."""
+    """Set by the connection when it joins the queue, and cleared by the queue before `flush`."""
 
     def flush(self) -> None:
         """Write all pending data."""
 
 
 class FlushQueue:
-    """Connections with data to write.
+    """Batches the flushes of connections that have data to write.
 
-    One turn of raft completes requests of many connections. Each connection is added once, however many of
-    its calls have ended, and all are flushed together: at the end of that turn, or in the next turn of the
-    event loop. Connections with more queued data than one write takes are in the *backlog*, and take turns.
+    One Raft processing round completes requests on many connections. Each connection is queued once, however
+    many of its RPCs have completed, and all are flushed together at the end of that round or in the next
+    event loop iteration. Connections with more queued data than fits in one write go into the *backlog*,
+    which is served round-robin.
 
     Attributes:
-        written_bytes: the queued data that connections have written since the last `flush`.
+        written_bytes: bytes from the engines' queues that connections have written in the current round.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -366,18 +367,18 @@ class FlushQueue:
         self.written_bytes = 0
 
     def add(self, connection: Flushable) -> None:
-        """Schedule a flush. The connection must not be in the queue."""
+        """Schedule a flush for a connection, which must not already be queued."""
         if not self._connections:
             self._loop.call_soon(self.flush)
         self._connections.append(connection)
 
     def add_to_backlog(self, connection: Connection) -> None:
-        """Give a connection a turn after the others of the backlog. It must not be among them."""
+        """Append a connection to the round-robin backlog. It must not already be in the backlog."""
         self._backlog.append(connection)
         self._schedule_backlog()
 
     def flush(self) -> None:
-        """Flush all connections. Those added meanwhile are flushed in the next turn of the loop."""
+        """Flush all queued connections. Connections added meanwhile wait for the next loop iteration."""
         connections, self._connections = self._connections, []
         self.written_bytes = 0
         for connection in connections:

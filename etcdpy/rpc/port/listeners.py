@@ -1,6 +1,7 @@
-"""Listeners for clients: binds the listen URLs and serves gRPC and HTTP there.
+"""Client listeners: binds the listen URLs and serves gRPC and HTTP on them.
 
-Builds the limits and the TLS contexts from the configuration. `member_port` has what a member serves.
+The limits and TLS contexts are built from the configuration. `member_port` defines the services and endpoints
+that a member serves.
 """
 
 from __future__ import annotations
@@ -36,19 +37,21 @@ if TYPE_CHECKING:
 
     Factory = Callable[[], asyncio.Protocol]
 
-# gRPC messages may exceed --max-request-bytes by this. The member then refuses them with etcd's error.
+# gRPC accepts messages this much over --max-request-bytes, so that the member can reject them with etcd's
+# error.
 GRPC_OVERHEAD_BYTES = 512 * 1024
-# The default of Linux's limit, which Go uses. Beyond it, clients wait a second or more for each retry.
+# The listen backlog: Linux's default limit, which Go also uses. On overflow, each retry takes a second or
+# more.
 BACKLOG = 4096
-# What a client may send on a stream before the server has admitted its request; as in etcd.
+# Initial stream window, as in etcd: the bytes that a client may send before its request is admitted.
 FIRST_WINDOW_BYTES = 65_535
-# What can still arrive on a connection after its streams were slowed down.
+# Connection receive window: the bytes that can still arrive after backpressure is applied to its streams.
 CONNECTION_WINDOW_BYTES = 4 * 1024 * 1024
-# Least memory for requests and for responses, even on the smallest machine.
+# The minimum memory budget for requests, and separately for responses, even on small machines.
 HELD_BYTES_MIN = 64 * 1024 * 1024
-# The value of `--metrics` that enables the timing of calls.
+# The `--metrics` value that enables RPC latency histograms.
 EXTENSIVE = "extensive"
-# The value of `--log-level` that enables the profiles.
+# The `--log-level` value that enables the pprof endpoints.
 DEBUG = "debug"
 TICK_S = 1.0
 # The default of --warning-unary-request-duration.
@@ -63,13 +66,13 @@ class Listeners:
 
     Args:
         site: the HTTP endpoints of the client port.
-        metrics_site: those of `--listen-metrics-urls`.
+        metrics_site: the HTTP endpoints of `--listen-metrics-urls`.
 
     Attributes:
-        urls: URLs for clients, with the ports that were bound.
-        http_urls: URLs of `--listen-client-http-urls`, for HTTP only.
-        metrics_urls: URLs of `--listen-metrics-urls`, served after `start_metrics`.
-        port: all connections, and what they share.
+        urls: the client URLs, with the ports that were actually bound.
+        http_urls: the URLs of `--listen-client-http-urls`, which serve only HTTP.
+        metrics_urls: the URLs of `--listen-metrics-urls`, served after `start_metrics`.
+        port: the registry and shared state of all client connections.
         http: the HTTP/1.1 server, which also handles HTTP requests over HTTP/2.
     """
 
@@ -180,8 +183,7 @@ class Listeners:
         return TlsListener(port, protocols, tls, self._log).new_transport
 
     async def start_metrics(self) -> None:
-        """Serve health and metrics. They are needed before the member is ready, for example if it never gets
-        ready."""
+        """Start serving health and metrics, which must work even if the member never becomes ready."""
         await start_listeners(self._metrics_servers)
         self.every(TICK_S, self._tick)
 
@@ -192,7 +194,10 @@ class Listeners:
         self.port.report_slowed_clients()
 
     def _enable_slow_call_warnings(self) -> None:
-        """Log slow calls if the flag was set. Not by default, because every call has to be timed for it."""
+        """Log slow RPCs if `--warning-unary-request-duration` is set explicitly.
+
+        This is off by default, because it requires timing every RPC.
+        """
         threshold_s = self._config.warning_unary_request_duration_s
         if threshold_s == UNARY_WARNING_S and not self._config.is_set("warning-unary-request-duration"):
             return
@@ -201,12 +206,12 @@ class Listeners:
             fields = {"time spent": duration_text(seconds), "response type": path}
             self._log.warn("request stats", **fields)
 
-        # Not the loop's clock, which may stand still while a long response is produced.
+        # Avoid the event loop's clock, which may not advance while a large response is being built.
         self._router.clock = time.perf_counter
         self._router.metrics.set_slow_call_warning(threshold_s, warn)
 
     async def start(self) -> None:
-        """Accept calls."""
+        """Start accepting client connections."""
         self._enable_slow_call_warnings()
         await start_listeners(self._servers)
         if not self._timers:
@@ -218,14 +223,14 @@ class Listeners:
         index = len(self._timers)
 
         def run() -> None:
-            # Scheduled first, so that an exception in `action` does not stop the timer.
+            # Reschedule first, so that an exception in `action` does not stop the timer.
             self._timers[index] = self._loop.call_later(interval_s, run)
             action()
 
         self._timers.append(self._loop.call_later(interval_s, run))
 
     async def stop(self) -> None:
-        """Refuse new calls, let running ones finish for `STOP_GRACE_S`, then end them."""
+        """Refuse new RPCs, give running ones `STOP_GRACE_S` to finish, then abort the rest."""
         servers = [*self._servers, *self._metrics_servers]
         await close_listeners(servers)
         await asyncio.gather(
@@ -247,7 +252,7 @@ def _remove(path: str) -> None:
 
 
 def _host_port(host: str, bound: socket.socket) -> str:
-    """Return the host as configured with the port that was bound."""
+    """Return `host:port` with the configured host and the port that was actually bound."""
     return f"[{host}]:{bound.getsockname()[1]}" if ":" in host else f"{host}:{bound.getsockname()[1]}"
 
 

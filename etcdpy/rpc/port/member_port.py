@@ -31,23 +31,23 @@ if TYPE_CHECKING:
 
 
 def _no_families() -> Iterable[Family]:
-    """Default of `StatusSources.families`: no further metrics."""
+    """Return no metrics. This is the default for `StatusSources.families`."""
     return ()
 
 
 def _no_status() -> Mapping[str, object]:
-    """Default of `StatusSources.raft_status`: no fields."""
+    """Return an empty status. This is the default for `StatusSources.raft_status`."""
     return {}
 
 
 @dataclass(frozen=True, slots=True)
 class StatusSources:
-    """Callbacks for what HTTP endpoints report about the rest of the server."""
+    """Callbacks through which the HTTP endpoints get data from the rest of the server."""
 
     families: Callable[[], Iterable[Family]] = _no_families
-    """Metrics for `/metrics`."""
+    """Returns the metrics for `/metrics`."""
     raft_status: Callable[[], Mapping[str, object]] = _no_status
-    """`raft.status` of `/debug/vars`."""
+    """Returns the `raft.status` value for `/debug/vars`."""
 
 
 def member_listeners(
@@ -63,8 +63,8 @@ def member_listeners(
     """Return the client listeners of a member.
 
     Args:
-        routes: further HTTP endpoints of the client port.
-        methods: further gRPC methods.
+        routes: additional HTTP endpoints for the client port.
+        methods: additional gRPC methods.
     """
     router = make_router(
         member,
@@ -91,7 +91,7 @@ def _routes(
     sources: StatusSources,
     port_families: Source,
 ) -> tuple[dict[str, Handler], dict[str, Handler]]:
-    """Return the handlers for health and metrics, and those that only the client port has."""
+    """Return two route tables: the health and metrics routes, and the routes for the client port only."""
     is_extensive = config.metrics == EXTENSIVE
     health = HealthEndpoints(member)
     calls = partial(router.metrics.families, extensive=is_extensive)

@@ -1,5 +1,6 @@
-"""Tells the operator which clients are slowed down, refused or disconnected: in the log, in metrics, and for
-`etcdpyctl doctor`. Metrics have no label for each client, and log lines are limited in rate.
+"""Reports throttled, refused and disconnected clients in the log, in metrics and to `etcdpyctl doctor`.
+
+Metrics have no per-client labels, and log lines are rate-limited.
 """
 
 from __future__ import annotations
@@ -21,12 +22,12 @@ if TYPE_CHECKING:
     from etcdpy.rpc.grpc.call import Call
 
 LOG_INTERVAL_S: Final = 10.0
-# Of the slowed clients, those with the most waiting calls are named.
+# Maximum number of throttled clients reported by name. Those with the most waiting RPCs are chosen.
 NAMED_CLIENTS_MAX: Final = 3
 
 
 class Reason(Enum):
-    """Why a call or a connection was ended. The values are log messages, the names are labels."""
+    """Why the server ended an RPC or connection. Values are log messages; names are metric labels."""
 
     UNREAD_STREAM = "reset a stream that is not read while memory is short"
     UNREAD_CONNECTION = "closed the connection of a client that does not read its responses"
@@ -38,7 +39,7 @@ class Reason(Enum):
 
 
 class OverloadReport:
-    """The report of one server. A client is *slowed* if it has waiting calls at two ticks in a row."""
+    """Reports one server's overload. A client is *slowed* if it has waiting RPCs on two ticks in a row."""
 
     def __init__(self, shared: Backpressure, log: Logger, clock: Callable[[], float]) -> None:
         self._shared = shared
@@ -50,7 +51,7 @@ class OverloadReport:
         self._slowed_count = 0
 
     def ended(self, reason: Reason, address: str, user: str = "", detail: str = "", count: int = 1) -> None:
-        """Record that the server has ended calls or a connection of a client."""
+        """Count and log that the server has ended a client's RPCs or connection."""
         self._ended[reason] += count
         if self._is_due(reason):
             fields = {"remote-addr": address, "user": user, "detail": detail}
@@ -58,10 +59,10 @@ class OverloadReport:
             self._log.warn(reason.value, **known, total=self._ended[reason])
 
     def tick(self, queued: Mapping[Client, Sequence[Call]]) -> None:
-        """Find the slowed clients. Called about once a second.
+        """Update and log the list of slowed clients. Called about once per second.
 
         Args:
-            queued: the clients whose calls wait elsewhere than for room, with these calls.
+            queued: RPCs by client that wait in other queues (scheduler or logins), not for backpressure.
         """
         waiting = {client: list(calls) for client, calls in queued.items()}
         for need, clients in self._shared.waiting.items():
@@ -105,6 +106,6 @@ class OverloadReport:
 
 
 def _describe(client: Client, calls: list[Call]) -> SlowedClient:
-    user = client.user.encode("utf-8", "replace").decode()  # a name may have lone surrogates
+    user = client.user.encode("utf-8", "replace").decode()  # user names may contain lone surrogates
     methods = Counter(call.path.rpartition("/")[2] for call in calls)
     return SlowedClient(user=user, address=client.address, calls=methods, response_bytes=client.held_bytes)

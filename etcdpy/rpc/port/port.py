@@ -1,7 +1,7 @@
-"""What all connections of a client port share: their registry, and the limits.
+"""The state shared by all connections of a client port: the connection registry and the limits.
 
-A connection is registered as soon as it is accepted, before its TLS handshake or its first byte. So the limit
-on connections also covers clients that never send anything.
+A connection is registered as soon as it is accepted, before its TLS handshake or its first byte. The
+connection limit therefore also covers clients that never send anything.
 """
 
 from __future__ import annotations
@@ -31,15 +31,14 @@ if TYPE_CHECKING:
     from etcdpy.rpc.port.timer_wheel import TimerWheel
 
 
-# A full port closes this many idle connections at once, because their descriptors are released a little
-# later.
+# Maximum idle connections closed at once on a full port. Their file descriptors are released with a delay.
 IDLE_CLOSED_MAX: Final = 50
 REQUEST_BYTES_MIN: Final = 128 * 1024
-# Closing a connection with less unread data would gain little: each one may have a small response.
+# Connections with less unread data than this are not closed under memory pressure; it would free too little.
 CLOSED_BYTES_MIN: Final = 256 * 1024
-# How long a client may read nothing while the responses exceed their limit.
+# Stall timeout for clients that read nothing while response memory is over its limit.
 FULL_STALL_S: Final = 2.0
-# A client with this many steps in the scheduler, or logins, counts as slowed down.
+# A client with this many queued scheduler steps or pending logins counts as slowed down.
 QUEUED_CALLS_MIN: Final = 32
 _LOGIN: Final = "/etcdserverpb.Auth/Authenticate"
 
@@ -49,7 +48,7 @@ class PortConnection(Protocol):
 
     @property
     def idle_since(self) -> float | None:
-        """Loop time at which the last request ended; None while one is running."""
+        """The event loop time at which the connection became idle, or None during a request."""
 
     def tick(self, now: float) -> None:
         """Check timeouts. Called about once a second."""
@@ -63,37 +62,41 @@ class PortConnection(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PortLimits:
-    """The limits of a port as a whole. Those of each protocol are in `http2.Limits` and
-    `http1.limits.HttpLimits`."""
+    """Port-wide limits. Per-protocol limits are in `http2.Limits` and `http1.limits.HttpLimits`."""
 
     connections_max: int
-    """A further connection replaces an idle one, or is closed. etcd's limit is the number of file descriptors
-    left to it."""
+    """Maximum number of connections. At the limit, a new one evicts an idle one or is closed.
+
+    etcd is limited only by its available file descriptors.
+    """
     idle_seconds_min: float = 1.0
-    """How long a connection must have been idle to be replaced."""
+    """How long a connection must be idle before it can be evicted for a new one."""
     receive_bytes_max: int
-    """Length of one gRPC message."""
+    """Maximum size of a received gRPC message."""
     request_bytes_total_max: int = 1024 * 1024 * 1024
-    """Bytes of all unfinished requests: partly received, or waiting for a quorum. Large requests wait in the
-    client long before this is reached. Then each connection may still use an equal share."""
+    """Memory budget for all unfinished requests, whether partly received or waiting for a quorum.
+
+    Flow control holds back large requests long before the budget is reached. Above the budget, each
+    connection may still use an equal share of it.
+    """
     response_bytes_total_max: int = 2 * 1024 * 1024 * 1024
-    """Memory of all responses that clients have not read; `rpc.grpc.backpressure` divides it."""
+    """Memory budget for all unread responses. `rpc.grpc.backpressure` divides it among clients."""
     handshake_seconds: float = 10.0
-    """For the TLS handshake: an unfinished one occupies a connection and OpenSSL's buffers."""
+    """TLS handshake timeout. An unfinished handshake occupies a connection slot and OpenSSL buffers."""
     closing_seconds: float = 5.0
-    """For writing the last bytes, usually a GOAWAY, after the connection was closed."""
+    """Timeout for writing the final bytes, usually a GOAWAY, when a connection is closing."""
     http_requests_max: int = 100
-    """Requests of one HTTP/2 connection that are not gRPC. Each costs a task; further ones are refused."""
+    """Maximum concurrent non-gRPC requests per HTTP/2 connection. Each costs a task; more are refused."""
 
 
 class Port:
-    """The shared part of all connections.
+    """The registry of a port's connections, and the state and limits that they share.
 
     Attributes:
         connections: all registered connections.
         flush_queue: connections with data to write.
-        refused: number of connections closed at once because there were too many.
-        report: tells the operator about clients that are slowed down or disconnected.
+        refused: the number of connections rejected because the port was full or closing.
+        report: reports slowed and disconnected clients to the operator.
     """
 
     def __init__(
@@ -135,8 +138,10 @@ class Port:
         return self.backpressure.memory.used
 
     def add(self, connection: PortConnection, transport: asyncio.BaseTransport) -> bool:
-        """Register a new connection; return False if it must be closed. In a full port it replaces an idle
-        one, so that idle clients block neither health probes nor active clients.
+        """Register a new connection. Return False if the caller must close it instead.
+
+        On a full port, idle connections are evicted, so that they block neither health probes nor active
+        clients.
         """
         is_full = len(self.connections) >= self.limits.connections_max
         if self._is_closing or (is_full and not self._close_idle()):
@@ -150,10 +155,10 @@ class Port:
     def _close_idle(self) -> bool:
         """Close some of the connections that have been idle longest; return whether there were any."""
         latest = self.loop.time() - self.limits.idle_seconds_min
-        # The number breaks ties: connections have no order.
+        # The index breaks ties, because connections cannot be compared.
         idle = [(one.idle_since or latest, number, one) for number, one in enumerate(self.connections)]
         idle = [entry for entry in idle if entry[0] < latest]
-        # Several at once, because each search goes through all connections.
+        # Close several at once, because each search scans all connections.
         for _, _, connection in nsmallest(min(len(self.connections) // 100 + 1, IDLE_CLOSED_MAX), idle):
             self.connections.discard(connection)
             self.report.ended(Reason.IDLE_CONNECTION, _address_of(connection))
@@ -172,8 +177,10 @@ class Port:
         self.connections.add(successor)
 
     def accepts_requests(self, size: int) -> bool:
-        """Return whether one connection may have this many bytes of requests: if the total is within its
-        limit, or if they are no more than an equal share of it or than the first window of two streams.
+        """Return whether one connection may hold `size` bytes of unfinished requests.
+
+        It may if the port's total is within budget, or if `size` is at most an equal share of the budget or
+        two initial stream windows.
         """
         limit = self.limits.request_bytes_total_max
         return (
@@ -183,9 +190,9 @@ class Port:
         )
 
     def narrow_windows(self) -> None:
-        """Let all clients send only the beginning of each further request."""
+        """Shrink all connections' stream windows, so that clients can send only the start of requests."""
         now = self.loop.time()
-        if now >= self._narrowed_at + 1:  # new connections call this too
+        if now >= self._narrowed_at + 1:  # rate-limited: every new connection may trigger this
             self._narrowed_at = now
             for connection in self.connections:
                 if isinstance(connection, Connection) and connection.grpc is not None:
@@ -193,20 +200,20 @@ class Port:
 
     @property
     def unread_seconds(self) -> float:
-        """How long a client may leave data unread now, if that is less than usual."""
+        """The current timeout for unread responses under memory pressure, or infinity otherwise."""
         if self.response_bytes > self.limits.response_bytes_total_max:
             return FULL_STALL_S
         return STALL_S if self.backpressure.is_short else inf
 
     def report_refusal(self, client: Client, message: str) -> None:
-        """Report that a call was refused because too many wait."""
+        """Report that an RPC was refused because too many requests are pending."""
         self.report.ended(Reason.TOO_MANY_REQUESTS, client.address, client.user, message)
 
     def enforce_response_limit(self) -> None:
-        """Close the connections with the most unread data while all responses far exceed their limit.
+        """Close the connections with the most unread data while response memory is far over its budget.
 
-        This is the last resort against responses that cannot wait, such as those of committed writes. Their
-        clients may not have had the time to read them, but the member would run out of memory.
+        This is the last resort for responses that cannot be delayed, such as those of committed writes. The
+        clients may not have had time to read them, but otherwise the member would run out of memory.
         """
         while self.response_bytes > self.limits.response_bytes_total_max * 5 // 2:
             connections = [one for one in self.connections if isinstance(one, Connection)]
@@ -228,7 +235,7 @@ class Port:
         shared.tick()
 
     def report_slowed_clients(self) -> None:
-        """Let the report find the clients that are slowed down. Called about once a second."""
+        """Pass the clients with long queues to the overload report. Called about once per second."""
         queued: dict[Client, list[Call]] = {}
         for connection in self.connections:
             grpc = connection.grpc if isinstance(connection, Connection) else None
@@ -240,7 +247,7 @@ class Port:
         self.report.tick(queued)
 
     def _close_unread_http(self, now: float) -> None:
-        """While memory is short, close the HTTP/1.1 connections whose clients read nothing."""
+        """Under memory pressure, close HTTP/1.1 connections whose clients have stopped reading."""
         connections = [one for one in self.connections if isinstance(one, ServerConnection)]
         unsent = sum(one.unsent_bytes for one in connections)
         if self.response_bytes + unsent >= self.backpressure.short_bytes:
@@ -250,7 +257,7 @@ class Port:
                     connection.abort()
 
     def families(self) -> Iterator[Family]:
-        """Yield the metrics of the port: what clients use, each with its limit."""
+        """Yield the port's metrics: client connections and memory use, each with its limit."""
         limits = self.limits
         for name, what, used, limit in (
             ("connections", "Open connections of clients", len(self.connections), limits.connections_max),
@@ -281,7 +288,7 @@ class Port:
         await self._wait_until_empty(grace_s)
         for connection in list(self.connections):
             connection.abort()
-        # The loop calls `connection_lost` in one of its next turns.
+        # The event loop calls `connection_lost` in a later iteration.
         await self._wait_until_empty(grace_s)
 
     async def _wait_until_empty(self, seconds: float) -> None:
@@ -293,5 +300,5 @@ class Port:
 
 
 def _address_of(connection: PortConnection) -> str:
-    """Return the client's address, or nothing during a TLS handshake."""
+    """Return the client's address, or an empty string during the TLS handshake."""
     return peer_name(connection.transport) if isinstance(connection, Connection | ServerConnection) else ""

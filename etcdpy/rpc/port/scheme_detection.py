@@ -1,7 +1,7 @@
-"""Detects TLS by the first byte of a connection, for addresses with both http:// and https:// URLs.
+"""Detects TLS from the first byte of a connection, for addresses with both http:// and https:// URLs.
 
-etcd serves `http://` and `https://` listen URLs with the same port, so clients rely on it. Addresses that
-have URLs of one kind only do without this step.
+etcd allows `http://` and `https://` listen URLs to share a port, and clients rely on that. Addresses with
+only one scheme skip the detection.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ TLS_HANDSHAKE = 0x16
 
 
 class UndecidedConnection(asyncio.Protocol):
-    """A connection without data. The first byte selects the protocol that takes over."""
+    """A connection that has not sent data yet. Its first byte selects the TLS or plaintext protocol."""
 
     def __init__(
         self, port: Port, plain: Callable[[], asyncio.Protocol], secure: Callable[[], asyncio.Protocol]
@@ -47,7 +47,7 @@ class UndecidedConnection(asyncio.Protocol):
             successor.data_received(data)
 
     def eof_received(self) -> bool:
-        """The client closed the connection without a request."""
+        """Close the transport, because the client disconnected without sending a request."""
         return False
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -56,16 +56,16 @@ class UndecidedConnection(asyncio.Protocol):
 
     @property
     def idle_since(self) -> float:
-        """Loop time of the accept: there has been no request yet."""
+        """The event loop time at which the connection was accepted."""
         return self._opened_at
 
     def tick(self, now: float) -> None:
-        """Close a connection that stays silent."""
+        """Close the connection if it has sent nothing within the preface timeout."""
         if now >= self._opened_at + self._port.http2_limits.preface_seconds:
             self.abort()
 
     def shutdown(self) -> None:
-        """Close: no request is running."""
+        """Close immediately, since no request is running."""
         self.abort()
 
     def abort(self) -> None:

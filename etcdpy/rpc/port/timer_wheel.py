@@ -1,10 +1,9 @@
-"""A timer wheel for the deadlines of all calls, driven by a single timer.
+"""A timer wheel that handles the deadlines of all RPCs with a single timer.
 
-A timer per call would cost more than many calls do. The wheel is a ring of time slots, each with a set of
-calls. A position moves around the ring with the clock and expires the calls of the slots that it passes.
-Nearly all calls end before their deadline and are removed earlier. Deadlines more than one round ahead are
-kept in a separate set, which is checked once per round. A call may expire up to one slot late, but never
-early.
+A timer per RPC would cost more than many RPCs themselves. The wheel is a ring of time slots, each with a set
+of calls. A position advances with the clock and expires the calls in the slots that it passes. Nearly all
+calls finish and are removed before their deadline. Deadlines more than one revolution ahead are kept in a
+separate set, which is checked once per revolution. A call may expire up to one slot late, but never early.
 """
 
 from __future__ import annotations
@@ -46,22 +45,22 @@ class Expiring(Protocol):
 
 
 class TimerWheel:
-    """Calls by the time slot of their deadline. The timer only runs while there are any."""
+    """Calls grouped into time slots by deadline. The timer stops when the wheel is empty."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._slots: tuple[set[Expiring], ...] = tuple(set() for _ in range(SLOTS))
         self._later: set[Expiring] = set()
-        """Calls whose deadline is more than one round ahead."""
+        """Calls whose deadline is more than one revolution of the wheel ahead."""
         self._position = 0
-        """The first slot whose end has not passed. Only valid while the timer runs."""
+        """The earliest slot that has not expired yet. Only valid while the timer runs."""
         self._timer: Timer | None = None
 
     def __len__(self) -> int:
         return sum(map(len, self._slots)) + len(self._later)
 
     def add(self, call: Expiring) -> None:
-        """Expire a call at its deadline."""
+        """Schedule a call to expire at its deadline."""
         if self._timer is None:
             # Start one slot back, because the clock may have moved on since the deadline was computed.
             self._position = int(self._clock.time() / SLOT_S) - 1
@@ -87,7 +86,7 @@ class TimerWheel:
             self._later.discard(call)
 
     def _advance(self) -> None:
-        """Move the position to the current time and expire the calls on the way."""
+        """Advance the wheel to the current time and expire all calls that are due."""
         now = int(self._clock.time() / SLOT_S)
         if now - self._position > SLOTS:
             self._skip_to(now)
@@ -105,7 +104,7 @@ class TimerWheel:
                 self._timer = self._clock.call_later(SLOT_S, self._advance)
 
     def _start_round(self) -> None:
-        """Move calls into the wheel that are due within this round. Stop the timer if no calls are left."""
+        """Move calls due in the next revolution into the wheel. Stop the timer if no calls are left."""
         later, self._later = self._later, set()
         for call in later:
             self._put(call)
@@ -113,7 +112,7 @@ class TimerWheel:
             self._timer = None
 
     def _skip_to(self, now: int) -> None:
-        """Rebuild the wheel after the process was suspended for more than a round.
+        """Rebuild the wheel after the process was suspended for more than one revolution.
 
         Overdue calls go into the first slot, which expires next.
         """

@@ -1,4 +1,4 @@
-"""The TLS context of the client port, and the user that a client's certificate names."""
+"""Builds the TLS context of the client port and extracts user names from client certificates."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ ALPN_PROTOCOLS = {
 
 
 class ClientRejected(Exception):
-    """The certificate is valid, but its name cannot be read."""
+    """The client's certificate is valid, but its common name cannot be decoded."""
 
 
 class ServerTls:
-    """The TLS of a listener. The constructor raises `BadTls` if the files cannot be used."""
+    """The TLS configuration of a listener. The constructor raises `BadTls` for unusable files."""
 
     def __init__(self, config: Config, log: Logger, protocols: ServedProtocols = ServedProtocols.ALL) -> None:
         setup = client_port_setup(config, ALPN_PROTOCOLS[protocols])
@@ -39,7 +39,7 @@ class ServerTls:
             raise BadTls(f"cannot open a TLS port: {error}") from error
 
     def context(self) -> ssl.SSLContext:
-        """Return the context, whose handshakes verify the clients."""
+        """Return the SSL context, which verifies client certificates during the handshake."""
         return self._context
 
     def client_name(self, connection: ssl.SSLObject) -> str | None:

@@ -1,13 +1,13 @@
-"""A TLS layer for the client port: the protocol of a socket, and the transport of a `Connection`.
+"""The client port's TLS layer, which acts as protocol for the socket and as transport for a `Connection`.
 
-The TLS of asyncio and uvloop hides a connection until its handshake is complete, so unfinished handshakes
-could be neither counted nor timed out, and the two loops behave differently. Here a connection is registered
-with the port as soon as it is accepted. OpenSSL works on two buffers in memory, one for received and one for
-outgoing data. A `Connection` is created after the handshake.
+The TLS support in asyncio and uvloop hides a connection until its handshake completes, so unfinished
+handshakes could be neither counted nor timed out. The two event loops also behave differently. This layer
+registers a connection with the port as soon as it is accepted. OpenSSL works on two memory buffers, for
+incoming and outgoing data. A `Connection` is created after the handshake.
 
-A handshake takes one or two milliseconds, and thousands may start at once. So new ones wait in a
-`CallerQueue`, and those of clients that disconnect meanwhile cost nothing. Once the server has answered, the
-rest of a handshake passes that queue, so that the work already done is not lost.
+A handshake takes one or two milliseconds, and thousands may start at once. New handshakes therefore wait in a
+`CallerQueue`, where clients that disconnect cost nothing. Once the server has answered the ClientHello, the
+rest of the handshake bypasses the queue, so that the work already done is not wasted.
 """
 
 from __future__ import annotations
@@ -30,14 +30,15 @@ if TYPE_CHECKING:
 
 # Rejections logged per second. Anyone can cause them, so they must not fill the log.
 REJECTIONS_LOGGED_PER_S = 10
-# uvloop accepts one connection per iteration. With a handshake in each iteration, a storm would wait in the
-# kernel's queue, oldest first and with the clients that have gone. So accepting has priority for this time.
+# Accepting connections takes priority over handshakes for this long. uvloop accepts one connection per
+# iteration. With a handshake in every iteration, a connection storm would pile up in the kernel's FIFO queue,
+# along with clients that have already given up.
 ACCEPT_S = 0.003
 RECORD_BYTES = 16 * 1024
-# Encryption may make the content of a record longer by this.
+# Maximum bytes that encryption adds to a TLS record.
 RECORD_OVERHEAD_BYTES = 2048
 RECORD_HEADER_BYTES = 5
-# Consecutive records without data, such as key updates. Go's TLS has the same limit.
+# Maximum consecutive TLS records without application data, such as key updates. Go has the same limit.
 EMPTY_RECORDS_MAX = 16
 
 
@@ -62,7 +63,7 @@ class TlsListener:
         return TlsTransport(self)
 
     def enqueue(self, transport: TlsTransport) -> None:
-        """Call `transport.start_handshake` when it is its turn."""
+        """Queue a connection for its handshake. `transport.start_handshake` is called later."""
         peer = transport.get_extra_info("peername")
         self.waiting.add(transport, peer[0] if isinstance(peer, tuple) else "")
         if not self._is_scheduled:
@@ -83,7 +84,7 @@ class TlsListener:
             self.port.work.run(self._start_next)
 
     def _start_next(self) -> None:
-        """Start one handshake. All of them together have only one step in the scheduler."""
+        """Start the next queued handshake. Only one such step is in the scheduler at a time."""
         try:
             if self.waiting:
                 self.waiting.take().start_handshake()
@@ -104,8 +105,7 @@ class TlsListener:
 
 
 class TlsTransport(asyncio.Transport, asyncio.Protocol):
-    """One TLS connection. It is registered with the port until the handshake is complete; then its
-    `Connection` is."""
+    """One TLS connection. After the handshake, its `Connection` replaces it in the port's registry."""
 
     __slots__ = (
         "_closed_at",
@@ -137,14 +137,14 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._encrypted = b""
         """Data from the socket that was not decrypted yet."""
         self._is_waiting = False
-        """`_continue` is scheduled, and reading is paused until then."""
+        """Whether `_continue` is scheduled. Reading is paused until it runs."""
         self._empty_records = 0
         self._has_answered = False
         self._has_ended = False
         self._opened_at = self._queued_at = listener.port.loop.time()
         self._closed_at: float | None = None
 
-    # The protocol of the socket.
+    # Protocol methods, called by the socket's transport.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register with the port, which limits the number of connections."""
@@ -162,7 +162,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         elif self._has_answered:
             self._continue_later(self._listener.port.work.run)
         else:
-            # Reading goes on for a ClientHello of any usual size, because only a read notices a disconnect.
+            # Keep reading unless the ClientHello is unusually large, because only a read detects a
+            # disconnect.
             if len(self._encrypted) > RECORD_BYTES:
                 self._raw.pause_reading()
             if self not in self._listener.waiting:
@@ -170,7 +171,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                 self._listener.enqueue(self)
 
     def start_handshake(self) -> None:
-        """Process what has arrived of the ClientHello. Time in the queue does not count for the timeout."""
+        """Process the buffered ClientHello. Time spent queued does not count towards the timeout."""
         if self.is_closing():
             return
         self._opened_at += self._listener.port.loop.time() - self._queued_at
@@ -180,11 +181,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._continue()
 
     def _decrypt(self) -> None:
-        """Decrypt whole records and pass their data to the protocol, at most `TURN_FRAMES_MAX` per turn of
-        the loop.
+        """Decrypt up to `TURN_FRAMES_MAX` complete records and pass their data to the protocol.
 
-        OpenSSL receives them one by one, because it handles everything in its buffer before it returns, and a
-        key update of 27 bytes costs as much as several requests.
+        Records are fed to OpenSSL one at a time, because it processes its whole buffer before returning, and
+        a 27-byte key update costs as much as several requests.
         """
         encrypted, position, pieces = self._encrypted, 0, []
         for _ in range(TURN_FRAMES_MAX):
@@ -211,7 +211,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self.close()
 
     def _continue_later(self, schedule: Callable[[Callable[[], None]], object]) -> None:
-        """Pause reading, and pass `_continue` to `schedule`."""
+        """Pause reading, and use `schedule` to run `_continue` later."""
         if not self._is_waiting:
             self._is_waiting = True
             self._raw.pause_reading()
@@ -225,7 +225,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._decrypt()
 
     def _read_record(self) -> bytes:
-        """Return the data of the record that OpenSSL has just received."""
+        """Return the plaintext of the record that was just fed to OpenSSL."""
         try:
             piece = self._tls.read(RECORD_BYTES)
             self._has_ended = not piece
@@ -253,7 +253,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._send()
             return
         except ssl.SSLError as error:
-            self._send()  # the alert
+            self._send()  # send the TLS alert
             self._reject(str(error))
             return
         self._send()
@@ -278,23 +278,23 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._raw.write(self._outgoing.read())
 
     def eof_received(self) -> bool:
-        """Close: the client has closed the socket, with or without a close_notify alert."""
+        """Handle the client closing its socket, with or without a close_notify alert."""
         if self._protocol is not None and self._closed_at is None:
             self._protocol.eof_received()
         return False
 
     def pause_writing(self) -> None:
-        """Pass on that the socket's buffer is full."""
+        """Notify the protocol that the socket's write buffer is full."""
         if self._protocol is not None:
             self._protocol.pause_writing()
 
     def resume_writing(self) -> None:
-        """Pass on that the socket's buffer has space again."""
+        """Notify the protocol that the socket's write buffer has drained."""
         if self._protocol is not None:
             self._protocol.resume_writing()
 
     def connection_lost(self, error: Exception | None) -> None:
-        """Pass on that the connection was lost, or log an unfinished handshake."""
+        """Notify the protocol of the lost connection, or log the unfinished handshake."""
         if self._protocol is not None:
             self._protocol.connection_lost(error)
         else:
@@ -303,13 +303,13 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._listener.waiting.discard(self)
             self._listener.port.remove(self)
         self._closed_at = self._opened_at
-        self._protocol = None  # a reference cycle would keep OpenSSL's buffers until a collection
+        self._protocol = None  # break the reference cycle to free OpenSSL's buffers now
 
     # Called by the port during the handshake.
 
     @property
     def idle_since(self) -> float:
-        """Loop time of the accept, plus the time spent in the queue: there has been no request yet."""
+        """The event loop time at which the connection was accepted, plus its time in the handshake queue."""
         return self._opened_at
 
     def tick(self, now: float) -> None:
@@ -324,10 +324,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._raw.abort()
 
     def shutdown(self) -> None:
-        """Close: no request is running yet."""
+        """Close immediately, since no request can be running during the handshake."""
         self.abort()
 
-    # The transport of the connection.
+    # Transport methods, called by the `Connection`.
 
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         """Encrypt and send data."""
@@ -347,7 +347,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         try:
             self._tls.unwrap()
         except ssl.SSLError:
-            pass  # OpenSSL has written our alert and now wants the client's
+            pass  # OpenSSL has written our close_notify and is waiting for the client's
         self._send()
         self._closed_at = self._listener.port.loop.time()
         self._raw.close()
@@ -368,7 +368,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._raw.pause_reading()
 
     def resume_reading(self) -> None:
-        """Resume reading, first from the data that is there."""
+        """Resume reading, starting with the data that is already buffered."""
         self._is_reading = True
         if not self._raw.is_closing():
             self._continue_later(self._listener.port.loop.call_soon)

@@ -40,8 +40,8 @@ def make_router(
     """Return the router of a client port, with all services of this package.
 
     Args:
-        stops_on_defragment: whether the health service reports NOT_SERVING during a defragmentation.
-        further: the methods of other packages.
+        stops_on_defragment: whether the health service reports NOT_SERVING during defragmentation.
+        further: additional gRPC methods from other packages.
     """
     maintenance = Maintenance(member, health if stops_on_defragment else None)
     services = (KV(member), Watch(member), Lease(member), Cluster(member), maintenance, Auth(member))

@@ -1,7 +1,7 @@
 """The Auth service (etcdserverpb.Auth): users, roles and login.
 
-All requests are proposed, reads included, as in etcd. Passwords are never written to the log: they are hashed
-before the request is proposed.
+As in etcd, all requests go through Raft, including reads. Plaintext passwords never reach the Raft log,
+because they are hashed before the request is proposed.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from etcdpy.server.apply.requests import REQUEST_TYPES
 if TYPE_CHECKING:
     from etcdpy.rpc.grpc.call import Call
 
-# Methods that propose their request unchanged, with its field in InternalRaftRequest.
+# Methods whose request is proposed unchanged, each mapped to its field in InternalRaftRequest.
 PROPOSED = {
     "AuthEnable": "auth_enable",
     "AuthDisable": "auth_disable",
@@ -41,7 +41,7 @@ PROPOSED = {
 
 
 class Auth(Service):
-    """Requests on users, roles and authentication."""
+    """Handles RPCs for users, roles and authentication."""
 
     def methods(self) -> list[Method]:
         """Return the methods of this service for the router."""
@@ -64,11 +64,11 @@ class Auth(Service):
         self._member.authenticate(request, partial(self.send_result, call), call)
 
     def user_add(self, call: Call, data: bytes) -> None:
-        """Add a user, with a password that may be empty, or without one."""
+        """Add a user. The password may be empty, or disabled with the `no_password` option."""
         request = decode_request(pb.AuthUserAddRequest, data)
         _check_new_name(request.name)
         if request.options.no_password:
-            request.password = ""  # it is not used, and must not be written to the log
+            request.password = ""  # unused, and must not reach the Raft log
             self.propose(call, "auth_user_add", request)
         else:
             self._hash_and_propose(call, "auth_user_add", request)
@@ -80,7 +80,7 @@ class Auth(Service):
         self.propose(call, "auth_role_add", request)
 
     def user_change_password(self, call: Call, data: bytes) -> None:
-        """Change the password of a user. A request without a password may have one hashed by the client."""
+        """Change a user's password. If `password` is empty, the client may have sent a hash instead."""
         request = decode_request(pb.AuthUserChangePasswordRequest, data)
         if request.password:
             self._hash_and_propose(call, "auth_user_change_password", request)
@@ -108,9 +108,10 @@ class Auth(Service):
 
 
 def _check_new_name(name: str) -> None:
-    """Refuse a name that is too long for a bbolt key. No snapshot can have it, and it ends members of etcd.
+    """Reject a name that is too long for a bbolt key. It would break snapshots and crash etcd members.
 
-    Applying an entry does not check this, because members of earlier releases would then have another state.
+    The check runs before proposing, not when applying, because members on earlier releases would otherwise
+    diverge.
     """
     if len(encode_name(name)) > KEY_BYTES_MAX:
         raise NameTooLong(f"etcdserver: user or role name is longer than {KEY_BYTES_MAX} bytes")

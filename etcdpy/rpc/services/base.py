@@ -33,21 +33,21 @@ class Service:
         return self._headers.encode(revision, self._member.raft_term)
 
     def respond(self, call: Call, response: Response, revision: int) -> None:
-        """Send a response whose header is unset, with the header in front."""
+        """Send a response, prepending the encoded header. `response.header` must be unset."""
         call.reply(self.header(revision) + response.SerializeToString())
 
     def check_room_to_delete(self, call: Call, request: DeletingRequest) -> None:
-        """Raise NoRoomToDelete if the caller may delete the keys, but the volumes are too full for that.
+        """Raise NoRoomToDelete if the caller may delete the keys, but there is too little free disk space.
 
-        The check reads the keys and its error depends on them, so it is skipped for other callers. Their
-        request is proposed as in etcd, and fails when it is applied.
+        The check is skipped for callers without permission, because its error would reveal information about
+        the keys. Their request is proposed as in etcd, and fails when it is applied.
         """
         member = self._member
         if not member.state.auth.is_enabled or may_delete(member, call, request):
             member.check_room_to_delete(request)
 
     def propose(self, call: Call, kind: str, request: Message, done: Done | None = None) -> None:
-        """Propose a request to the cluster; while auth is enabled, in the name of the caller.
+        """Propose a request through Raft, with the caller's identity if auth is enabled.
 
         Args:
             kind: the request's field in InternalRaftRequest.
@@ -82,7 +82,7 @@ class Service:
         call.reply(self._headers.encode(result.revision, self._member.raft_term) + body)
 
     def send_result_without_header(self, call: Call, result: Result) -> None:
-        """Send a result like `send_result`, but without header: a few responses have none in etcd."""
+        """Like `send_result`, but without a header, for the few etcd responses that have none."""
         if result.error is not None:
             call.fail(to_rpc_error(result.error))
             return

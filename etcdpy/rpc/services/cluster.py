@@ -1,4 +1,4 @@
-"""The Cluster service (etcdserverpb.Cluster): lists and changes the members. Its headers have no revision."""
+"""The Cluster service (etcdserverpb.Cluster): lists and changes members. Responses carry no revision."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class Cluster(Service):
-    """Requests on the membership of the cluster."""
+    """Handles cluster membership RPCs."""
 
     def methods(self) -> list[Method]:
         """Return the methods of this service for the router."""
@@ -44,7 +44,7 @@ class Cluster(Service):
         self._change(call, decode_request(MemberAddRequest, data))
 
     def member_remove(self, call: Call, data: bytes) -> None:
-        """Remove a member. Its id cannot join again."""
+        """Remove a member. Its ID can never rejoin the cluster."""
         self._change(call, decode_request(MemberRemoveRequest, data))
 
     def member_update(self, call: Call, data: bytes) -> None:

@@ -1,8 +1,8 @@
 """The Election service (v3electionpb.Election): leader elections and the values that leaders publish.
 
-An election is a lock with a value. Each candidate writes a key under the name of the election; the owner of
-the oldest key is the leader, and the value of the key is its proclamation. A leader is identified by its key
-and the revision that created it. So a former leader cannot act with a key that was deleted and created again.
+An election is a lock with a value. Each candidate writes a key under the election's name. The owner of the
+oldest key is the leader, and that key's value is the value it proclaims. A leader is identified by its key
+and the key's create revision, so a former leader cannot act through a key that was deleted and recreated.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ CLOSED_EARLY = "election: observe closed early"
 
 
 class Election:
-    """Requests of candidates, leaders and observers."""
+    """Handles election RPCs from candidates, leaders and observers."""
 
     def __init__(self, client: InternalClient) -> None:
         self._client = client
@@ -65,7 +65,7 @@ class Election:
         ]
 
     def campaign(self, call: Call, data: bytes) -> None:
-        """Respond when the caller is the leader."""
+        """Join an election, and respond once the caller has become the leader."""
         request = decode_request(CampaignRequest, data)
         self._client.with_lease(call, request.lease, _CampaignCall(self._client, call, request).start)
 
@@ -107,7 +107,7 @@ class Election:
         self._client.range(call, prefix_range(prefix, pb.RangeRequest.ASCEND), found)
 
     def observe(self, call: Call, data: bytes) -> None:
-        """Send the current leader, and then each new leader and proclamation."""
+        """Stream the current leader, followed by each new leader and each newly proclaimed value."""
         prefix = key_prefix(decode_request(LeaderRequest, data).name)
         _ObserveCall(self._client, call, prefix).start()
 
@@ -142,7 +142,7 @@ def _resign_txn(leader: LeaderKey) -> pb.TxnRequest:
 
 
 class _CampaignCall:
-    """One call of Campaign. If the caller cancels while it waits, its key is deleted."""
+    """One Campaign RPC. If the caller cancels while waiting, its candidate key is deleted."""
 
     def __init__(self, client: InternalClient, call: Call, request: CampaignRequest) -> None:
         self._client = client
@@ -204,11 +204,11 @@ class _CampaignCall:
 
 
 class _ObserveCall:
-    """One call of Observe: sends the leader and its proclamations, then those of the next leader.
+    """One Observe RPC, which streams the leader's proclaimed values and follows leader changes.
 
-    Each watch begins at the revision after the last one sent. So every proclamation of an observed leader is
-    sent, but a leader that comes and goes between a deletion and the next read is missed. The watch is no
-    faster than the client.
+    Each watch starts at the revision after the last one sent, so no value of an observed leader is lost. A
+    leader that comes and goes between a deletion and the next read is missed. The client's backpressure
+    applies to the watch.
     """
 
     def __init__(self, client: InternalClient, call: Call, prefix: bytes) -> None:

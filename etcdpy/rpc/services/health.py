@@ -33,7 +33,7 @@ class Health:
         ]
 
     def set_serving(self, is_serving: bool) -> None:
-        """Set the status, and send it to the watching calls if it has changed."""
+        """Set the status, and notify all Watch streams if it has changed."""
         if is_serving == self._is_serving:
             return
         self._is_serving = is_serving
@@ -47,7 +47,7 @@ class Health:
         call.reply(self._response())
 
     def list(self, call: Call, data: bytes) -> None:
-        """Respond with the status of all services: only that of the server."""
+        """Respond with all statuses. The only entry is the status of the whole server."""
         call.reply(HealthListResponse(statuses={"": self._status()}).SerializeToString())
 
     def watch(self, call: Call, data: bytes) -> None:

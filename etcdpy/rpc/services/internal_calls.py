@@ -1,11 +1,11 @@
-"""Calls from the Lock and Election services to KV, Lease and Watch, in the same process.
+"""In-process calls from the Lock and Election services to KV, Lease and Watch.
 
-Lock and Election use the public services as a client would. So their reads, writes and watches pass the same
-checks, quota and permissions, with the metadata of the original call. An error of an internal call becomes
-the error of the original call, with code Unknown and the same text, as in etcd.
+Lock and Election use the public services as a client would, with the metadata of the original RPC. Their
+reads, writes and watches therefore pass the same validation, quota and permission checks. As in etcd, an
+error in an internal call fails the original RPC with code Unknown and the same message.
 
-Callbacks run while the member applies an entry. What follows a write or an event is therefore left to the
-scheduler, which also spreads the work when one entry wakes thousands of waiters.
+Callbacks run while the member is applying an entry, so follow-up work after a write or an event is deferred
+to the scheduler. This also spreads the load when one entry wakes thousands of waiters.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ _M = TypeVar("_M", bound="Message")
 
 
 class InternalCall(Call):
-    """A call that a service makes to another one. Its responses are passed to callbacks."""
+    """An in-process call from one service to another. Its responses are passed to callbacks."""
 
     __slots__ = ("_closed", "_on_error", "_on_response", "caller")
 
     def __init__(
         self, path: str, caller: Call, on_response: Callable[[bytes], None], on_error: OnError
     ) -> None:
-        """`caller` is the client's call, whose metadata and deadline are used."""
+        """Create an internal call that inherits the metadata and deadline of the client's `caller`."""
         super().__init__(path, caller.metadata, caller.peer, caller.deadline, caller.client)
         self.caller = caller
         self._on_response = on_response
@@ -49,7 +49,7 @@ class InternalCall(Call):
         self._closed = False
 
     def run(self, methods: Mapping[str, Method], data: bytes) -> None:
-        """Call the method of this path."""
+        """Invoke the handler for this call's path with the serialized request."""
         try:
             methods[self.path].handler(self, data)
         except FAULTS as error:
@@ -82,7 +82,7 @@ class InternalCall(Call):
         if self._closed:
             return
         self._closed = True
-        # These are reference cycles with the two services.
+        # Break the reference cycles with the calling and the called service.
         self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
         del self._on_response, self._on_error
 
@@ -101,7 +101,7 @@ class InternalCall(Call):
 
     @property
     def pending_bytes(self) -> int:
-        """Unsent bytes of the client's call, so that an internal stream is no faster than the client."""
+        """The unsent bytes of the client's RPC, so that its backpressure applies to internal streams."""
         return self.caller.pending_bytes
 
     @property
@@ -111,12 +111,12 @@ class InternalCall(Call):
 
     @property
     def certificate_name(self) -> str | None:
-        """Name in the certificate of the client."""
+        """The common name in the client's certificate."""
         return self.caller.certificate_name
 
 
 class InternalClient:
-    """Calls KV, Lease and Watch for a client's call, which fails on an error if `on_error` is not given."""
+    """Calls KV, Lease and Watch on behalf of a client's RPC. By default, an error fails that RPC."""
 
     def __init__(self, methods: Iterable[Method], scheduler: Scheduler) -> None:
         self._methods = {method.path: method for method in methods}
@@ -157,7 +157,7 @@ class InternalClient:
         call.run(self._methods, pb.DeleteRangeRequest(key=key).SerializeToString())
 
     def with_lease(self, caller: Call, lease_id: int, done: Callable[[int], None]) -> None:
-        """Call `done` with the given lease, or with a new one if it is 0. A new one is never renewed."""
+        """Call `done` with `lease_id`, or with a new lease if it is 0. The new lease is never renewed."""
         if lease_id:
             done(lease_id)
             return
@@ -198,7 +198,7 @@ class DeletionWait:
     """
 
     def __init__(self, client: InternalClient, caller: Call, prefix: bytes, revision: int) -> None:
-        """`revision` is the one that created the waiter's own key."""
+        """Prepare to wait. `revision` is the create revision of the waiter's own key."""
         self._client = client
         self._caller = caller
         self._request = prefix_range(prefix, pb.RangeRequest.DESCEND)
@@ -208,7 +208,7 @@ class DeletionWait:
         self._on_error: OnError
 
     def start(self, done: Callable[[], None], on_error: OnError) -> None:
-        """Start to wait; `done` is called when no older key is left."""
+        """Start waiting. `done` is called when no older key is left."""
         self._done = done
         self._on_error = on_error
         self._client.call_soon(self._find_newest)
@@ -249,7 +249,7 @@ def key_prefix(name: bytes) -> bytes:
 
 
 def key_of_lease(name: bytes, lease_id: int) -> bytes:
-    """Return the key of a lease's holder in a lock or an election."""
+    """Return the key that represents a lease holder in a lock or an election."""
     return b"%b/%b" % (name, f"{lease_id:x}".encode())
 
 
@@ -265,13 +265,13 @@ def prefix_range(prefix: bytes, order: pb.RangeRequest.SortOrder) -> pb.RangeReq
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """Return the end of the range of all keys with a prefix that ends with a slash."""
+    """Return the `range_end` for a key prefix, which must end with a slash."""
     assert prefix.endswith(b"/"), prefix
     return prefix[:-1] + b"0"
 
 
 def created_at(key: bytes, revision: int) -> pb.Compare:
-    """Return a compare that holds if the key was created at the revision; 0 means that it does not exist."""
+    """Return a compare that checks a key's create revision. Revision 0 means that the key is absent."""
     return pb.Compare(key=key, target=pb.Compare.CREATE, result=pb.Compare.EQUAL, create_revision=revision)
 
 

@@ -56,10 +56,10 @@ if TYPE_CHECKING:
 
 
 class KV(Service):
-    """Requests on keys. Reads use the store directly; writes are proposed, and their results are sent."""
+    """Handles key-value RPCs. Reads access the store directly, and writes are proposed through Raft."""
 
     def __init__(self, member: MemberView) -> None:
-        super().__init__(member)  # written out: see docs/performance.md, "Compiled"
+        super().__init__(member)  # mypyc leaks instances that inherit `__init__`
 
     def methods(self) -> list[Method]:
         """Return the methods of this service for the router."""
@@ -77,7 +77,7 @@ class KV(Service):
         """Write a key."""
         simple = fast_decode_put(data)
         if simple is not None:
-            if not self._member.has_space(simple):  # `_check_space` without the call
+            if not self._member.has_space(simple):  # `_check_space`, inlined for speed
                 raise NoSpace
             self.propose_canonical(call, "put", data)
             return
@@ -143,7 +143,7 @@ class KV(Service):
             call.client.wait(call, Need.READ, READ_BYTES, partial(self._start_stream, call, request, True))
 
     def txn(self, call: Call, data: bytes) -> None:
-        """Run a transaction. A read-only one is not written to the log."""
+        """Run a transaction. Read-only transactions bypass the Raft log."""
         member = self._member
         simple = fast_decode_txn(data)
         if simple is not None and member.config.max_txn_ops >= COMPARES_MAX:
@@ -165,7 +165,7 @@ class KV(Service):
             raise NoSpace
 
     def _read_txn(self, call: Call, request: TxnRequest, is_admitted: bool = False) -> None:
-        """Respond to a read-only Txn and record its duration. A large one waits for its turn."""
+        """Run a read-only Txn and record its duration. Large reads are subject to backpressure."""
         member, client = self._member, call.client
         started = member.clock()
 
@@ -185,7 +185,7 @@ class KV(Service):
                 RangeCompareTxn(member, self.header, call, request, on_read)
                 return
         except FAULTS as fault:
-            on_read(not isinstance(fault, MvccError))  # etcd counts a missing permission as a success
+            on_read(not isinstance(fault, MvccError))  # etcd's metrics count "permission denied" as a success
             raise
         if response is not None and (is_admitted or _may_pass(call, response)):
             store.metrics.count_txn(store.metrics.ranges - ranges_before)
@@ -206,7 +206,7 @@ class KV(Service):
             self.send_result(call, result)
 
     def _run_read(self, call: Call, read: Callable[[], None], *, is_serializable: bool) -> None:
-        """Run a read that may take long in the scheduler; a linearizable one after it has been confirmed."""
+        """Run a potentially slow read in the scheduler, after confirming it if it is linearizable."""
         step = partial(self._member.work.run, partial(run_read, call, read), call.client)
         if is_serializable:
             step()

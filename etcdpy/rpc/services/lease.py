@@ -34,20 +34,20 @@ if TYPE_CHECKING:
     from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.member_view import MemberView
 
-# A stream is not read while more renewals than this are queued, or more bytes of responses are unsent.
+# Reading from a keepalive stream pauses when queued renewals or unsent response bytes reach these limits.
 QUEUED_RENEWALS_MAX: Final = 128
 PENDING_BYTES_MAX: Final = 128 * 1024
-# Renewals of one stream that wait for the leader. With a round trip of 50 ms this allows 2,500 per second.
+# Maximum renewals per stream in flight to the leader. At a 50 ms round trip, this allows 2,500 per second.
 RUNNING_RENEWALS_MAX: Final = 128
-# Renewals of one stream, running or finished, from the first one without a response on.
+# Maximum renewals per stream, running or finished, that are held back to keep responses in order.
 HELD_REPLIES_MAX: Final = 2048
 
 
 class Lease(Service):
-    """Requests on leases."""
+    """Handles lease RPCs."""
 
     def __init__(self, member: MemberView) -> None:
-        super().__init__(member)  # written out: see docs/performance.md, "Compiled"
+        super().__init__(member)  # mypyc leaks instances that inherit `__init__`
         self._listings = Listings(member.work)
 
     def methods(self) -> list[Method]:
@@ -62,7 +62,7 @@ class Lease(Service):
         ]
 
     def grant(self, call: Call, data: bytes) -> None:
-        """Create a lease. If the client leaves the id 0, this member chooses one."""
+        """Create a lease. If the requested ID is 0, this member chooses one."""
         request = decode_request(LeaseGrantRequest, data)
         member = self._member
         if not member.has_space(request):
@@ -116,7 +116,7 @@ class Lease(Service):
         member.lease_time_to_live(request, done)
 
     def _send_keys(self, call: Call, auth_revision: int, result: Result) -> None:
-        """Send the keys of a lease. Fails if permissions have changed since the request to the leader."""
+        """Send a lease's keys, or fail if the auth revision changed while we waited for the leader."""
         auth = self._member.state.auth
         if auth.is_enabled and auth.revision != auth_revision and result.error is None:
             result = Result(error=AuthOldRevision())
@@ -158,7 +158,7 @@ class Lease(Service):
         self._listings.run(list_leases(lessor.leases(), member.work.rows_max, add), listed)
 
     def _awaits_leases(self, call: Call, data: bytes, method: Callable[[Call, bytes], None]) -> bool:
-        """Return whether the leases of a snapshot are being loaded. `method` is called again after that."""
+        """Return whether leases are still being loaded from a snapshot. If so, retry `method` afterwards."""
         lessor = self._member.state.lessor
         if not lessor.is_loading:
             return False
@@ -175,7 +175,7 @@ class Lease(Service):
 
 
 class _Reply:
-    """The place of one renewal among the responses of its stream. It is empty until the renewal has ended."""
+    """A slot for one renewal's response in the stream's order. It is empty until the renewal completes."""
 
     __slots__ = ("data", "error")
 
@@ -185,7 +185,7 @@ class _Reply:
 
 
 class _KeepAliveStream:
-    """One stream of renewals. They run concurrently; the responses have the order of the requests."""
+    """One LeaseKeepAlive stream. Renewals run concurrently, but responses are sent in request order."""
 
     def __init__(self, member: MemberView, header: Callable[[int], bytes], call: Call) -> None:
         self._member = member
@@ -231,8 +231,8 @@ class _KeepAliveStream:
         self._replies.clear()
 
     def _advance(self) -> None:
-        """Send the responses that are next, and start queued renewals."""
-        # `renew_lease` may call back before it returns. The stack must not grow with the queue then.
+        """Send the completed responses in order, and start queued renewals."""
+        # Guard against recursion: `renew_lease` may call back synchronously for every queued renewal.
         if self._is_advancing:
             return
         self._is_advancing = True
@@ -271,7 +271,7 @@ class _KeepAliveStream:
         )
 
     def _awaits_keys(self) -> bool:
-        """Return whether the keys of a snapshot's leases are being loaded; permissions depend on them."""
+        """Return whether lease keys, which permission checks need, are still loading from a snapshot."""
         state = self._member.state
         if not (state.lessor.is_loading and state.auth.is_enabled):
             return False

@@ -1,8 +1,8 @@
 """The Lock service (v3lockpb.Lock): distributed locks.
 
-Each waiter writes a key under the name of the lock, with a lease attached; the owner of the oldest key holds
-the lock. So waiters get the lock in the order of their requests, and a holder that disappears loses the lock
-when its lease expires.
+Each waiter writes a key under the lock's name, with a lease attached. The owner of the oldest key holds the
+lock. Waiters therefore acquire the lock in request order, and a holder that disappears loses the lock when
+its lease expires.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ SESSION_EXPIRED = "mutex: session is expired"
 
 
 class Lock:
-    """Requests to lock and unlock."""
+    """Handles the Lock and Unlock RPCs."""
 
     def __init__(self, client: InternalClient) -> None:
         self._client = client
@@ -45,7 +45,7 @@ class Lock:
         ]
 
     def lock(self, call: Call, data: bytes) -> None:
-        """Respond when the caller holds the lock."""
+        """Acquire a lock, and respond once the caller holds it."""
         request = decode_request(LockRequest, data)
         self._client.with_lease(call, request.lease, _Acquisition(self._client, call, request).start)
 
@@ -59,11 +59,11 @@ class Lock:
 
 
 class _Acquisition:
-    """One call of Lock.
+    """One Lock RPC.
 
-    If the caller cancels while it waits, its key is deleted. If it cancels before the revision of the key is
-    known, a key with the caller's own lease is left to that lease: the caller may have repeated the request
-    in the meantime, and the new call uses the same key.
+    If the caller cancels while waiting, its key is deleted. There is one exception: if the caller supplied
+    the lease and cancels before the key's revision is known, the key stays until the lease ends. The caller
+    may already have retried, and the retry uses the same key.
     """
 
     def __init__(self, client: InternalClient, call: Call, request: LockRequest) -> None:

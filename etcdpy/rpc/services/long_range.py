@@ -1,4 +1,4 @@
-"""A call of Range that has not ended in its first step."""
+"""Continues a Range RPC that is too large to finish in its first scheduler step."""
 
 from __future__ import annotations
 
@@ -17,13 +17,15 @@ if TYPE_CHECKING:
 
 
 class LongRange(LargeResponse):
-    """Reads the rest of a range and responds.
+    """Reads the rest of a large range in steps and sends the response.
 
-    Meanwhile it takes the place of its response in the range cache. If it is still there, no key of its range
-    has changed. Until then equal requests can wait for its response, and afterwards that is cached.
+    While reading, this object is a placeholder for its response in the range cache. A write to the range
+    evicts it, so as long as it is cached, identical requests can wait for its response. If it is still cached
+    at the end, the response replaces it.
 
     Attributes:
-        followers: each is called with the response, or with None if it has to read the range itself.
+        followers: callbacks of identical requests. Each receives the response, or None if the request must
+            read the range itself.
     """
 
     def __init__(

@@ -35,12 +35,12 @@ if TYPE_CHECKING:
 
 UNKNOWN_ALARM: Final = "etcdserver: unknown alarm type"
 SNAPSHOT_CHUNK_BYTES: Final = 32 * 1024
-# With more unsent bytes than this, the next chunk is read when the client has received some of them.
+# Streaming a snapshot pauses at this many unsent bytes, until the client has read some of them.
 SNAPSHOT_PENDING_BYTES_MAX: Final = 1024 * 1024
 
 
 class Maintenance(Service):
-    """Requests on one member and its data."""
+    """Handles maintenance RPCs for this member and its data."""
 
     def __init__(self, member: MemberView, health: Health | None = None) -> None:
         """Create the service; `health` reports NOT_SERVING during defragmentations."""
@@ -170,9 +170,9 @@ def _snapshot_error(error: Exception) -> RpcError:
 
 
 class _SnapshotStream:
-    """One snapshot sent to a client: the database in chunks, then the SHA-256 of all chunks.
+    """Streams a snapshot to a client: the database in chunks, followed by the SHA-256 of all chunks.
 
-    Reading a chunk encodes its records, so each is a step of the scheduler.
+    Reading a chunk involves encoding its records, so each chunk is a separate scheduler step.
     """
 
     def __init__(self, call: Call, source: SnapshotSource, scheduler: Scheduler) -> None:

@@ -1,4 +1,4 @@
-"""The Overload service (etcdpy.Overload), which etcd does not have: the clients that are slowed down."""
+"""The Overload service (etcdpy.Overload), an etcdpy extension that lists throttled clients."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Overload:
-    """Names users and addresses, which is why the metrics cannot do it: everybody may read those."""
+    """Lists throttled clients by user and address, which are too sensitive for the public metrics."""
 
     def __init__(self, member: MemberView) -> None:
         self._member = member
@@ -24,7 +24,7 @@ class Overload:
         return [Method("/etcdpy.Overload/SlowedClients", Kind.UNARY, self.slowed_clients, OnLearner.ALWAYS)]
 
     def slowed_clients(self, call: Call, data: bytes) -> None:
-        """Respond with the clients that the port has found at its last tick."""
+        """Respond with the throttled clients that the port found in its last periodic check."""
         if self._member.state.auth.is_enabled:
             check_admin(self._member, call)
         call.reply(SlowedClientsResponse(clients=call.client.shared.slowed).SerializeToString())

@@ -1,8 +1,8 @@
-"""Responses to Range and Txn whose keys are read in several steps of the member's scheduler.
+"""Large Range and Txn responses, whose keys are read over several scheduler steps.
 
-Such a response is one message, and gRPC sends its length first. It is collected in memory while it is read.
-If it becomes too large for that, or memory is short, the rest is only measured. Then the keys are read a
-second time, only as fast as the client receives them.
+Such a response is one gRPC message, and its length must be sent first. Normally the response is buffered in
+memory while it is read. If it grows too large or memory is low, the first pass only measures its size. A
+second pass then reads the keys again, only as fast as the client receives them.
 """
 
 from __future__ import annotations
@@ -29,19 +29,19 @@ if TYPE_CHECKING:
     from etcdpy.server.apply.large_txn_response import OpenRange
     from etcdpy.server.apply.ranges import Reader
 
-# Smaller responses are collected in memory, which is faster.
+# Responses within these limits are buffered in memory, which is faster than reading them twice.
 RESPONSE_BYTES_MAX: Final = 16 << 20
 TXN_RESPONSE_BYTES_MAX: Final = 1 << 20
 RESPONSE_KEYS_MAX: Final = 1 << 16
-# With more unsent bytes than this, the next chunk is read when the client has received some of them.
+# Reading pauses above this many unsent bytes, until the client has received some of them.
 PENDING_BYTES_MAX: Final = 1 << 20
 CHUNK_BYTES: Final = 1 << 18
-# The steps of a read whose client may not buffer (`Client.may_buffer`).
+# Smaller step sizes, used for clients that may not buffer responses (see `Client.may_buffer`).
 LEAN_CHUNK_BYTES: Final = 16 * 1024
 LEAN_ROWS: Final = 128
-# Memory of an index entry in a reader, with its key.
+# Estimated memory of one index entry held by a reader, including its key.
 ROW_BYTES: Final = 200
-# While memory is short, only one read at a time sorts more than this.
+# Under memory pressure, only one read at a time may sort more than this many bytes.
 SORTED_BYTES_MAX: Final = 128 * 1024
 
 _HEADER: Final = b"\x0a"  # header = 1 in all responses
@@ -53,12 +53,12 @@ _RESPONSE_TXN: Final = b"\x22"  # ResponseOp.response_txn = 4
 
 
 class PagedRead:
-    """Base class of the calls that read ranges in steps: schedules the steps and closes the ranges.
+    """Base class for RPCs that read ranges in steps. It schedules the steps and closes the readers.
 
     Args:
-        on_read: called with True once everything has been read, or with False if the call ends earlier.
-        may_wait: whether it waits for memory. The response of a committed write must not be lost to a
-            compaction meanwhile.
+        on_read: called with True once everything has been read, or with False if the RPC ends earlier.
+        may_wait: whether the read may wait for memory. False for the response of a committed write, which a
+            compaction could otherwise destroy during the wait.
     """
 
     def __init__(
@@ -116,7 +116,7 @@ class PagedRead:
             self._member.work.add(partial(self._run, step), self._client)
 
     def _wait(self, need: Need, size: int, step: Callable[[], None]) -> None:
-        """Run a step when there is memory for it."""
+        """Run a step once the memory budget allows it."""
         self._is_scheduled = True
         self._client.wait(self._call, need, size, partial(self._resume, step))
 
@@ -125,7 +125,7 @@ class PagedRead:
         self._run(step)
 
     def _schedule_chunk(self, step: Callable[[], None]) -> None:
-        """Schedule the step that sends the next chunk, unless the client has enough to read for now."""
+        """Schedule the step that sends the next chunk, unless too many bytes are still unsent."""
         pending_max = PENDING_BYTES_MAX if self._client.may_buffer else WRITABLE_BYTES
         if self._is_scheduled or self._call.pending_bytes > pending_max:
             return
@@ -162,11 +162,11 @@ class PagedRead:
 
 
 class MeasuredRange:
-    """A range of a response.
+    """One range within a response, with its encoded size.
 
     Attributes:
-        size: that of the key-values so far, as fields of a RangeResponse.
-        fields: these fields in parts, while the response is collected.
+        size: the size of the key-values read so far, encoded as RangeResponse fields.
+        fields: the encoded fields, kept only while the response is buffered in memory.
     """
 
     def __init__(self, reader: Reader) -> None:
@@ -176,7 +176,7 @@ class MeasuredRange:
 
     @property
     def tail(self) -> bytes:
-        """The encoded fields after the key-values; known when all of them have been measured."""
+        """The encoded fields that follow the key-values. Valid once the whole range has been measured."""
         return range_tail(self.reader.count, self.reader.has_more)
 
 
@@ -184,13 +184,13 @@ Part = bytes | MeasuredRange
 
 
 class LargeResponse(PagedRead):
-    """A response of one message of any size.
+    """Reads and sends a single-message response of any size.
 
     Args:
         head: the encoded header of the message.
-        make_parts: called with the measured ranges; returns the other parts of the message in their order.
-        bytes_max: a larger response is read twice, if the transport can send it while it is read.
-        on_read: see PagedRead; the ranges count as read when they have been measured.
+        make_parts: called with the measured ranges; returns the rest of the message as ordered parts.
+        bytes_max: a larger response is read twice instead of buffered, if the transport can stream it.
+        on_read: see PagedRead; the ranges count as read once they have been measured.
         may_wait: see PagedRead.
     """
 
@@ -226,7 +226,7 @@ class LargeResponse(PagedRead):
         self._free_memory()
 
     def _free_memory(self) -> None:
-        """Stop collecting the response."""
+        """Stop buffering the response and release its memory."""
         self._is_collecting = False
         self._client.reserve(-self._collected_bytes)
         self._collected_bytes = 0
@@ -254,8 +254,8 @@ class LargeResponse(PagedRead):
         measured = self._unmeasured[0]
         self._add(measured, measured.reader.read())
         if measured.reader.at_end:
-            # Of the many sorted ranges that a Txn may have, only one at a time is in memory. None is while
-            # the response may wait for memory.
+            # Keep sorted results only for a single range that will not wait for memory. A Txn may have many
+            # sorted ranges, and only one at a time should be in memory.
             measured.reader.rewind(len(self._measured) == 1 and not self._is_buffered_whole)
             self._unmeasured.popleft()
         if self._unmeasured:
@@ -286,17 +286,17 @@ class LargeResponse(PagedRead):
         self._call.reply_parts(self._head, encoded.parts, encoded.size)
 
     def _start_long_reply(self, size: int) -> None:
-        """Send the length. From then on the call can only be finished or reset."""
+        """Send the message length. After this, the RPC can only be completed or reset."""
         self._call.start_long_reply(size)
         if not self._may_wait:
             self._client.note_reply(size)
         if self._is_buffered_whole:
-            self._may_wait = False  # it has all its memory
+            self._may_wait = False  # the transport has already reserved all the memory
         self._call.on_writable = partial(self._schedule_chunk, self._send)
         self._schedule(self._send)
 
     def _send(self) -> None:
-        """Send the parts up to the end of the next chunk of key-values."""
+        """Send the pending parts, up to and including the next chunk of key-values."""
         parts = self._parts
         while parts:
             part = parts[0]

@@ -1,4 +1,4 @@
-"""A call of Range: reads the keys, at once or in its turn, and responds."""
+"""Runs a Range RPC: reads the keys, subject to backpressure, and sends the response."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ if TYPE_CHECKING:
 
 
 class RangeCall:
-    """One call of Range: responds to it and records the durations of the read and of the whole request.
+    """One Range RPC. Sends the response and records the read and request durations.
 
-    Without `request` the current value of `key` is read. The size of a response is only known by reading it.
-    So while the client has no turn for a large read, a little is read, and if that is not all, the call waits
-    and begins again.
+    If `request` is None, the current value of `key` is read. The size of a response is unknown until it has
+    been read. If the client is not admitted for a large read, only a small amount is read at first. If that
+    does not complete the response, the RPC waits for admission and starts over.
     """
 
     __slots__ = ("_arrived", "_began", "_call", "_is_admitted", "_key", "_member", "_request", "_service")
@@ -66,7 +66,7 @@ class RangeCall:
             self._member.work.run(self.run, self._call.client)
 
     def run(self) -> None:
-        """Read and respond."""
+        """Read the key or range and send the response."""
         call = self._call
         self._began = self._member.clock()
         if call.closed:
@@ -99,7 +99,7 @@ class RangeCall:
         elif len(kv) < LIST_BYTES_MIN:
             call.reply(encode_single(header, kv))
         else:
-            encoded = encode_list([kv], 1, False)  # all readers of the key share the value
+            encoded = encode_list([kv], 1, False)  # no copy: concurrent readers share the value
             call.reply_parts(header, encoded.parts, encoded.size)
         self._record_read(True)
 
@@ -122,7 +122,7 @@ class RangeCall:
             self._call.client.wait(self._call, Need.READ, READ_BYTES, self._resume)
 
     def _follow(self, request: RangeRequest, revision: int, encoded: EncodedList | None) -> None:
-        """Respond with the result of an equal request, or read the range if that has left none."""
+        """Respond with the result of an identical request, or read the range if `encoded` is None."""
         client = self._call.client
 
         def respond() -> None:
@@ -145,7 +145,7 @@ class RangeCall:
             self._wait(encoded.size)
 
     def _start_range(self, request: RangeRequest, cache_key: CacheKey | None) -> None:
-        """Do the first step of a read. Respond if it is the last one."""
+        """Run the first step of a range read, and respond if that completes it."""
         call, store = self._call, self._member.state.store
         client = call.client
         is_admitted = self._is_admitted or client.admits(Need.READ, READ_BYTES)
@@ -175,7 +175,7 @@ class RangeCall:
         call.reply_parts(header, encoded.parts, encoded.size)
 
     def _may_send(self, size: int, part: object) -> bool:
-        """Return whether a response that is in memory already may be sent now."""
+        """Return whether backpressure allows sending a response that is already in memory."""
         call = self._call
         if size <= SMALL_BYTES:
             return self._is_admitted or is_small(call, size)
@@ -185,7 +185,7 @@ class RangeCall:
         return call.client.admits(Need.READ, memory)
 
     def _wait(self, size: int) -> None:
-        """Discard what was read, and begin again when there is room for a response of this size."""
+        """Discard the partial read, and start over once a response of `size` bytes fits the budget."""
         self._member.state.store.metrics.ranges -= 1
         self._is_admitted = False
         need = Need.MESSAGE if size <= SMALL_BYTES else Need.READ
@@ -206,19 +206,19 @@ class RangeCall:
 
 
 def is_small(call: Call, size: int) -> bool:
-    """Return whether a response may pass the large reads that wait."""
+    """Return whether a response is small enough to overtake waiting large reads."""
     return size <= TINY_BYTES or (size <= SMALL_BYTES and call.client.admits(Need.MESSAGE, size))
 
 
 def _range_cache_key(request: RangeRequest) -> CacheKey | None:
-    """Return the key of a list of current keys in the range cache, None for requests that are not cached."""
+    """Return the range cache key for a request, or None if the request is not cacheable."""
     if request.revision > 0 or request.count_only or not is_key_order(request) or has_filters(request):
         return None
     return request.key, request.range_end, max(request.limit, 0), request.keys_only
 
 
 def run_read(call: Call, read: Callable[[], None], error: Exception | None = None) -> None:
-    """Run a read and fail the call on a fault. `error` comes from `confirm_read` and fails the call too."""
+    """Run `read` and fail the RPC if it raises. If `confirm_read` passed an `error`, fail instead."""
     if call.closed:
         return
     if error is not None:

@@ -1,4 +1,4 @@
-"""A read-only Txn that compares ranges of keys: evaluates it in steps, at the revision at which it began."""
+"""Evaluates a read-only Txn with range compares in several steps, at the revision at which it started."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class StoreAt:
         self.compact_revision = store.compact_revision
 
     def current(self, key: bytes) -> KeyMeta | None:
-        """Return a key without its value, None if it does not exist."""
+        """Return a key's metadata without its value, or None if the key does not exist."""
         with closing(self.open_range(RangeRequest(key=key, keys_only=True))) as reader:
             metas = reader.read_metas()
         return metas[0][1] if metas else None
@@ -43,12 +43,12 @@ class StoreAt:
         return kvs[0] if kvs else None
 
     def open_range(self, request: RangeRequest) -> RangeReader:
-        """Start to read a range like `Store.open_range`."""
+        """Open a range reader at this view's revision, like `Store.open_range`."""
         return self._store.open_range(request, self.revision)
 
 
 class RangeCompareTxn(PagedRead):
-    """One call of such a Txn."""
+    """One read-only Txn RPC whose compares cover key ranges and are evaluated in steps."""
 
     def __init__(
         self,

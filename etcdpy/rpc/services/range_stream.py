@@ -1,4 +1,4 @@
-"""A call of RangeStream: sends one message per chunk of keys, as fast as the client receives them."""
+"""Runs a RangeStream RPC: sends one message per chunk of keys, as fast as the client receives them."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ if TYPE_CHECKING:
     from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.member_view import MemberView
 
-# The first chunk is small, so that a client receives something soon. The next ones grow to the size of the
-# largest request.
+# The first chunk is small, so that the client gets a response quickly. Later chunks grow towards
+# --max-request-bytes.
 FIRST_CHUNK_KEYS: Final = 10
 CHUNK_KEYS_MAX: Final = 1024
 
 
 class RangeStream(PagedRead):
-    """One call. As in etcd, only the last message has header, count and `more`.
+    """One RangeStream RPC. As in etcd, only the last message has the header, `count` and `more`.
 
-    With a sort target but no order, etcd sorts each message separately, so that a response of several
-    messages repeats and misses keys. Here such a response is sent in the order of the keys, and only one that
-    ends with its first chunk is sorted.
+    Given a sort target without a sort order, etcd sorts each message separately, so a multi-message response
+    repeats and skips keys. We send such a response in key order instead, and sort it only if it fits in the
+    first chunk.
     """
 
     def __init__(
@@ -68,16 +68,16 @@ class RangeStream(PagedRead):
         self._schedule_chunk(self._send)
 
     def _read(self) -> list[bytes]:
-        """Return the next chunk, or an empty list while it is incomplete.
+        """Return the next chunk of key-values, or an empty list if it needs more steps.
 
-        As in etcd, each chunk is counted as a range.
+        As in etcd, the metrics count each chunk as one range.
         """
         clock, reads, reader = self._member.clock, self._member.metrics.reads, self._reader
         chunk_bytes = self._member.config.max_request_bytes
         started = clock()
         try:
             if self._client.may_buffer or self._request.sort_target != RangeRequest.KEY:
-                # The first chunk has its ten keys, however large they are.
+                # The byte limit leaves space for the first chunk's ten keys, however large they are.
                 kvs = reader.read(self._chunk_keys, max(FIRST_CHUNK_KEYS * chunk_bytes, STEP_BYTES))
             else:
                 reader.rows_max = min(reader.rows_max, LEAN_ROWS)
@@ -94,7 +94,7 @@ class RangeStream(PagedRead):
             self._read_s = 0.0
             self._resize(total_size(kvs), chunk_bytes)
         if reader.at_end and reader.has_more and not self._is_sorted:
-            # etcd uses another range to count the keys beyond the limit.
+            # Match etcd's metrics: it runs an extra range to count the keys beyond the limit.
             self._store.metrics.ranges += 1
             reads.observe(0.0)
         return kvs

@@ -1,4 +1,4 @@
-"""The Usage service (etcdpy.Usage), which etcd does not have: what fills the database of this member."""
+"""The Usage service (etcdpy.Usage), an etcdpy extension that reports what takes up database space."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class Usage:
-    """Scans the store of this member. It needs no quorum, and no alarm stops it."""
+    """Scans this member's store. A scan works without a quorum and while alarms are active."""
 
     def __init__(self, member: MemberView) -> None:
         self._member = member

@@ -1,12 +1,12 @@
-"""The Watch service (etcdserverpb.Watch): many watches on one stream.
+"""The Watch service (etcdserverpb.Watch), which multiplexes many watches on one stream.
 
-The watch hub encodes events once for all watchers. A response is a header, the watch id and these bytes;
-streams that use the same watch id share the whole response.
+The watch hub encodes events once for all watchers. A response consists of a header, the watch ID and those
+encoded events; streams that use the same watch ID share the whole response.
 
-There is no queue for slow clients here. While too many bytes of a stream are unsent, `deliver` refuses
-events, and the hub remembers the position of each watcher. The stream resumes the hub when the bytes have
-been sent. The same happens while the server has no memory for the events. Responses to requests cannot be
-refused, so requests are not read in the meantime.
+Events are not queued for slow clients. While a stream has too many unsent bytes, or the server is low on
+memory, `deliver` refuses events and the hub remembers each watcher's position. The stream tells the hub to
+resume once it can send again. Responses to requests cannot be refused, so the stream stops reading requests
+while it is backed up.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ if TYPE_CHECKING:
     from etcdpy.rpc.grpc.call import Call
     from etcdpy.rpc.grpc.member_view import MemberView
 
-# A client with more unsent bytes is slow. This is several flow-control windows of a usual client, and little
-# compared with the largest response.
+# A client with more unsent bytes than this counts as slow. The value is several typical flow-control windows,
+# but small compared with the largest response.
 PENDING_BYTES_MAX: Final = 1024 * 1024
-# etcd's estimate of what gRPC adds to a message. Larger responses than `max_request_bytes` plus this are
+# etcd's estimate of gRPC's per-message overhead. Responses larger than `max_request_bytes` plus this are
 # fragmented.
 GRPC_OVERHEAD_BYTES: Final = 512 * 1024
 
-# Larger events are not copied into each response. This is below the size of any fragment.
+# Event batches above this size are shared, not copied per response. It is below any fragment size.
 COPIED_BYTES_MAX: Final = SMALL_BYTES
-# Larger events are not joined, which would take more than a millisecond.
+# Event batches above this size are sent as parts, because joining them would take over a millisecond.
 JOINED_BYTES_MAX: Final = 2 * 1024 * 1024
 
 INVALID_WATCH_ID: Final = -1
@@ -52,15 +52,15 @@ NEGATIVE_START: Final = "etcdserver: mvcc: required revision has been compacted"
 
 _WATCH_ID: Final = b"\x10"  # WatchResponse.watch_id = 2
 _FRAGMENT: Final = b"\x38\x01"  # WatchResponse.fragment = 7, true
-# A response without its events: header (46 bytes), watch id (11) and the fragment flag (2), rounded up.
+# Maximum size of a response without events: header (46 bytes), watch ID (11), fragment flag (2), rounded up.
 _ENVELOPE_BYTES_MAX: Final = 64
 
 
 class Watch(Service):
-    """Requests for events."""
+    """Handles the Watch RPC."""
 
     def __init__(self, member: MemberView) -> None:
-        super().__init__(member)  # written out: see docs/performance.md, "Compiled"
+        super().__init__(member)  # mypyc leaks instances that inherit `__init__`
 
     def methods(self) -> list[Method]:
         """Return the methods of this service for the router."""
@@ -72,9 +72,9 @@ class Watch(Service):
 
 
 class WatchStream:
-    """The watches of one call, which receives their events from the hub.
+    """One Watch stream with its watches. It receives their events from the watch hub.
 
-    A half-close of the client does not end the call.
+    A half-close by the client does not end the stream.
     """
 
     def __init__(self, member: MemberView, header: Callable[[int], bytes], call: Call) -> None:
@@ -102,7 +102,7 @@ class WatchStream:
         self._call.on_cancel = self._close
         self._call.on_writable = self._on_writable
 
-    # Requests of the client.
+    # Client requests.
 
     def _on_message(self, data: bytes) -> None:
         try:
@@ -136,8 +136,7 @@ class WatchStream:
                 return
         watch_id = request.watch_id or self._free_id()
         try:
-            # As in etcd, an empty range is reported before a duplicate id, and such a watch does not use up
-            # an id.
+            # As in etcd, an empty range is reported before a duplicate ID, and does not consume a watch ID.
             watcher = self._hub.watch(
                 request.key,
                 request.range_end,
@@ -168,8 +167,8 @@ class WatchStream:
         """
         try:
             info = auth_info(self._member, self._call)
-            # An empty key means the smallest one. The end of the range is checked as the client sent it: a
-            # range without an end must not be checked as a single key (CVE-2026-73499).
+            # An empty key means the smallest key. Pass `range_end` exactly as the client sent it: an
+            # open-ended range must not be checked as a single key (CVE-2026-73499).
             self._member.state.auth.check_read(info, request.key or b"\0", request.range_end)
         except (InvalidAuthToken, AuthOldRevision, UserEmpty) as error:
             return str(to_rpc_error(error))
@@ -200,7 +199,7 @@ class WatchStream:
             self._hub.request_progress(self._watchers.values(), self._answer_progress)
 
     def _answer_progress(self, revision: int | None) -> None:
-        """Answer a request. Those that arrived while it waited in the hub share one more answer."""
+        """Answer a progress request. Requests that arrived in the meantime share one further response."""
         has_more, self._progress_requests = self._progress_requests > 1, 0
         if revision is not None:
             self._send_revision(WatchResponse(watch_id=INVALID_WATCH_ID), revision)
@@ -222,7 +221,7 @@ class WatchStream:
     def _send(self, response: WatchResponse, revision: int) -> None:
         self._call.send(self._header(revision) + response.SerializeToString())
 
-    # Callbacks of the hub.
+    # Callbacks from the watch hub.
 
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
         """Send events in one response, or return False while the client is slow or memory is short."""
@@ -245,7 +244,7 @@ class WatchStream:
         return True
 
     def _has_memory(self, events: EncodedEvents) -> bool:
-        """Return whether there is memory for the events. If not, resume the watchers when there is."""
+        """Return whether the events fit in the memory budget. If not, arrange to resume delivery later."""
         call, size = self._call, events.size
         if size > COPIED_BYTES_MAX:
             size = call.memory_of(size, events.largest_part)
@@ -285,7 +284,7 @@ class WatchStream:
         header = self._header(revision)
         return header + _WATCH_ID + encode_varint(watch_id) if watch_id else header
 
-    # Callbacks of the transport.
+    # Callbacks from the transport.
 
     def _on_writable(self) -> None:
         if not self._is_reading:
@@ -305,9 +304,9 @@ class WatchStream:
 
 
 def fragments(prefix: bytes, events: Iterable[bytes], bytes_max: int) -> Iterator[list[bytes]]:
-    """Yield the parts of responses below `bytes_max`, each with `prefix` and at least one encoded event.
+    """Split encoded events into responses smaller than `bytes_max`, and yield each as a list of parts.
 
-    All but the last are marked as fragments.
+    Every response starts with `prefix` and has at least one event. All but the last are marked as fragments.
     """
     fields: list[bytes] = []
     size = len(prefix) + len(_FRAGMENT)
