@@ -61,7 +61,7 @@ class LocalSource:
     def call(self, rpc: UnaryRpc[Request, Response], request: Request, token: str) -> Response:
         """Run a Status or MemberList RPC on the local member. Raises EtcdError."""
         if not isinstance(request, pb.StatusRequest | pb.MemberListRequest):
-            raise EtcdError("every user may see the console's report, so it has nothing that needs root")
+            raise EtcdError("the console's report is visible to all users, so it omits checks that need root")
         if isinstance(request, pb.MemberListRequest) and request.linearizable:
             self._confirm_read()
         read: Callable[[], Message] = self._status if isinstance(request, pb.StatusRequest) else self._members

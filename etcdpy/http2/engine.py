@@ -210,7 +210,7 @@ class Engine(ReceiveWindows):
             end = self._parse(data, frames_max, self.queued_bytes + response_bytes_max)
             self._unparsed = data[end:]
             if self._control_bytes > self._limits.control_bytes_max and self._is_paused:
-                raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "answers are not read")
+                raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many unread control frames")
         except ConnectionFault as fault:
             self._fail(fault)
 
@@ -247,7 +247,7 @@ class Engine(ReceiveWindows):
             if now >= self._block_deadline:
                 raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "header block was not finished in time")
             if self._block_deadline == inf and now >= self._started_at + limits.preface_seconds:
-                raise ConnectionFault(ErrorCode.SETTINGS_TIMEOUT, "no preface in time")
+                raise ConnectionFault(ErrorCode.SETTINGS_TIMEOUT, "preface was not received in time")
         if now >= self._settings_deadline:
             raise ConnectionFault(ErrorCode.SETTINGS_TIMEOUT, "our SETTINGS were not acknowledged in time")
         if now >= self._shutdown_deadline:
@@ -315,7 +315,7 @@ class Engine(ReceiveWindows):
 
     def _count_empty_frame(self) -> None:
         if not self._empty_frames.take(self._now):
-            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many frames that carry nothing")
+            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many frames without effect")
 
     # Parsing.
 
@@ -381,7 +381,7 @@ class Engine(ReceiveWindows):
         if verdict is Verdict.ACCEPT:
             return True
         if verdict is Verdict.STREAM_ERROR_CLOSED:
-            self._fail_stream(stream_id, ErrorCode.STREAM_CLOSED, f"frame type {frame_type} after the end")
+            self._fail_stream(stream_id, ErrorCode.STREAM_CLOSED, f"frame type {frame_type} after END_STREAM")
         elif verdict is Verdict.CONNECTION_ERROR_CLOSED:
             raise ConnectionFault(
                 ErrorCode.STREAM_CLOSED, f"frame type {frame_type} on closed stream {stream_id}"
@@ -397,13 +397,13 @@ class Engine(ReceiveWindows):
         padding = 0
         if flags & frames.FLAG_PADDED:
             if start == end:
-                raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "no room for the padding length")
+                raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "frame too short for the padding length")
             padding = data[start]
             start += 1
         if flags & frames.FLAG_PRIORITY:
             start += 5
             if start > end:
-                raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "no room for the priority fields")
+                raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "frame too short for the priority fields")
         if padding > end - start:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "more padding than payload")
         return start, end - padding
@@ -453,7 +453,7 @@ class Engine(ReceiveWindows):
         assert stream.content_bytes_left is not None, stream_id
         stream.content_bytes_left -= length
         if stream.content_bytes_left < 0 or (ended and stream.content_bytes_left):
-            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "content-length is not the length")
+            self._fail_stream(stream_id, ErrorCode.PROTOCOL_ERROR, "content-length does not match the body")
             return False
         return True
 
@@ -631,7 +631,7 @@ class Engine(ReceiveWindows):
             self._resets.add(stream_id, State.RESET_BY_US)
             self._count_empty_frame()
         else:
-            self._fail_stream(stream_id, ErrorCode.REFUSED_STREAM, "too many requests at once")
+            self._fail_stream(stream_id, ErrorCode.REFUSED_STREAM, "too many concurrent streams")
 
     # Handlers for the remaining frame types.
 
@@ -642,19 +642,19 @@ class Engine(ReceiveWindows):
         self._count_empty_frame()
         if end - start != 5:
             if stream_id not in self._streams:
-                raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "PRIORITY of a wrong size")
-            self._fail_stream(stream_id, ErrorCode.FRAME_SIZE_ERROR, "PRIORITY of a wrong size")
+                raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "PRIORITY has an invalid size")
+            self._fail_stream(stream_id, ErrorCode.FRAME_SIZE_ERROR, "PRIORITY has an invalid size")
 
     def _on_rst_stream(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         """Handle RST_STREAM (section 6.4)."""
         if end - start != 4:
-            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "RST_STREAM of a wrong size")
+            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "RST_STREAM has an invalid size")
         stream = self._streams.get(stream_id)
         if stream is None:
             self._accepts(RST_STREAM, stream_id, None)
             return
         if stream.is_reset_wasteful(self._now) and not self._peer_resets.take(self._now):
-            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many requests were given up")
+            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many stream resets")
         self._drop_stream(stream_id, State.RESET_BY_PEER, int.from_bytes(data[start:end], "big"))
 
     def _on_settings(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
@@ -671,7 +671,7 @@ class Engine(ReceiveWindows):
                 self._count_empty_frame()
             return
         if (end - start) % 6:
-            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS of a wrong size")
+            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS has an invalid size")
         if not self._settings.take(self._now):
             raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many SETTINGS")
         window = self._peer_window_initial
@@ -718,7 +718,7 @@ class Engine(ReceiveWindows):
         if stream_id:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "PING on a stream")
         if end - start != 8:
-            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "PING of a wrong size")
+            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "PING has an invalid size")
         payload = data[start:end]
         if flags & frames.FLAG_ACK:
             if payload == _SHUTDOWN_PING and self._shutdown_deadline != inf:
@@ -736,13 +736,13 @@ class Engine(ReceiveWindows):
         if stream_id:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "GOAWAY on a stream")
         if end - start < 8:
-            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "GOAWAY of a wrong size")
+            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "GOAWAY has an invalid size")
         self._count_empty_frame()
 
     def _on_window_update(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:
         """Handle WINDOW_UPDATE by enlarging a send window (section 6.9)."""
         if end - start != 4:
-            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "WINDOW_UPDATE of a wrong size")
+            raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "WINDOW_UPDATE has an invalid size")
         increment = int.from_bytes(data[start:end], "big") & WINDOW_MAX
         if stream_id == 0:
             self._send_window += increment

@@ -151,7 +151,7 @@ def _parse_length(length: int | None, field: Field) -> int:
     """Parse a `content-length` field. `length` is the value of an earlier one, which must match."""
     value = int(field[1])
     if length is not None and length != value:
-        raise _malformed("two different content-length")
+        raise _malformed("conflicting content-length headers")
     return value
 
 

@@ -189,7 +189,7 @@ class Decoder:
         try:
             return self._decode(block)
         except IndexError:
-            raise _fault("block ends early or names an entry that is not there") from None
+            raise _fault("header block is truncated or has an invalid index") from None
 
     def _decode(self, block: bytes) -> list[Field] | None:
         # Typed as list[Any], not list[Field]: compiled code would copy every tuple, so an HPACK bomb would
@@ -221,7 +221,7 @@ class Decoder:
                 field, position = self._decode_literal(block, position, octet)
                 append(field)
                 if len(fields) > literals_max:
-                    raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "header block is a bomb")
+                    raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "header block has too many fields")
         return fields if self._is_acceptable(fields, size) else None
 
     def split_literal(self, block: bytes) -> tuple[list[Any], int, str, bytes] | None:

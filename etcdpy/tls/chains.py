@@ -171,7 +171,7 @@ def _is_in(certificate: der.Certificate, path: CertificatePath) -> bool:
 def _check_authority(issuer: der.Certificate, intermediates_below: int, is_root: bool) -> None:
     constraints = issuer.sequence(der.BASIC_CONSTRAINTS)
     if constraints[:1] != [(der.BOOLEAN, b"\xff")] and not is_root:
-        raise BadCertificate(f"certificate {issuer} has signed another one, but lacks CA:TRUE")
+        raise BadCertificate(f"certificate {issuer} is used as an issuer, but lacks CA:TRUE")
     usage = issuer.flags(der.KEY_USAGE)
     if usage is not None and not usage & der.CERTIFICATE_SIGNING:
         raise BadCertificate(f"the CA {issuer} lacks the key usage keyCertSign")

@@ -33,7 +33,7 @@ def find_flaws(path: Sequence[der.Certificate], sent: Sequence[der.Certificate])
         if issuer.version == 3 and issuer.extension(der.BASIC_CONSTRAINTS) is None:
             yield f"the root CA {issuer} lacks CA:TRUE"
     if lacks_required_policy(path):
-        yield f"the chain of certificate {path[0]} requires a policy and has no common one"
+        yield f"the chain of certificate {path[0]} requires a policy, but its certificates share none"
 
 
 def is_unmarked_root(certificate: der.Certificate, trusted: Sequence[der.Certificate]) -> bool:

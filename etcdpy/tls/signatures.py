@@ -66,7 +66,7 @@ def check_key_encoding(certificate: der.Certificate) -> None:
     if oid == _EC and not bits.startswith(b"\0\4"):
         raise ValueError("its key is a compressed point")
     if (oid == _RSA and parameters != [_NULL]) or (oid == _ED25519 and parameters):
-        raise ValueError("its key has wrong parameters")
+        raise ValueError("its key has invalid parameters")
     if oid == _RSA:
         (_, modulus), _ = der.decode_sequence(bits[1:])
         if not 0 < int.from_bytes(modulus, signed=True) < 1 << RSA_BITS_MAX:

@@ -61,7 +61,7 @@ def check_syntax(certificate: der.Certificate) -> None:
     try:
         _check_encoding(certificate.data)
         if not 1 <= certificate.version <= 3:
-            raise ValueError("its version is wrong")
+            raise ValueError("its version is invalid")
         (_, signed), algorithm, _ = der.decode_sequence(certificate.data)
         if algorithm not in der.decode_elements(signed)[1:3]:
             raise ValueError("it names two different algorithms for its signature")
@@ -140,7 +140,7 @@ def _check_extension(extension: der.Extension) -> None:
     _check_encoding(extension.value, depth=2)
     items = der.decode_elements(content) if tag == der.SEQUENCE else []
     if tag != wanted or any(item_tag not in (None, one) for one, _ in items) or not _has_fields(oid, items):
-        raise ValueError(f"the extension with the identifier {oid.hex()} has a wrong form")
+        raise ValueError(f"the extension with the identifier {oid.hex()} is invalid")
     if oid == der.EXTENDED_KEY_USAGE:
         for _, usage in items:
             _check_size(usage)

@@ -127,7 +127,7 @@ class Verifier:
                 f"client certificate authentication failed: certificate {leaf} has none of "
                 f"the allowed host names ({', '.join(setup.allowed_hosts)})"
             )
-        yield f"certificate {leaf} has the allowed host name {host} only with a dot at its end"
+        yield f"certificate {leaf} has the allowed host name {host} only with a trailing dot"
 
     def _check_host(self, verified: Verified, host: str) -> Iterator[str]:
         """Check that a server's certificate is valid for the dialed host, and yield tolerated flaws."""

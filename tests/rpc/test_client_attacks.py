@@ -171,7 +171,7 @@ async def test_rapid_reset_closes_the_connection(tmp_path: Path) -> None:
             peer.write(body[:5] + stream_id.to_bytes(4, "big") + body[9:] + wire.reset(stream_id))
         assert await peer.until_goaway() == (
             ErrorCode.ENHANCE_YOUR_CALM,
-            b"too many requests were given up",
+            b"too many stream resets",
         )
         await wait_until(lambda: not listeners.port.connections)
         assert len(member.delayed) <= 101

@@ -61,7 +61,7 @@ NARROW_WINDOW_BYTES: Final = 4096
 STALL_S: Final = 15.0
 
 REQUEST_TOO_SLOW: Final = RpcError(
-    Code.RESOURCE_EXHAUSTED, "grpc: the request did not arrive in time while others wait for its memory"
+    Code.RESOURCE_EXHAUSTED, "grpc: timed out receiving the request while the server is low on memory"
 )
 
 

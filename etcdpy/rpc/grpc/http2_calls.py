@@ -52,7 +52,7 @@ _RESPONSE: Final = prepare_headers([(":status", "200"), ("content-type", "applic
 _OK: Final = prepare_headers([("grpc-status", "0"), ("grpc-message", "")])
 
 TOO_MANY_REQUEST_BYTES: Final = RpcError(
-    Code.RESOURCE_EXHAUSTED, "grpc: requests that are not answered yet take too much memory, try again later"
+    Code.RESOURCE_EXHAUSTED, "grpc: pending requests use too much memory, try again later"
 )
 
 _REFUSALS: Final = (TOO_MANY_REQUEST_BYTES.message, to_rpc_error(TooManyRequests()).message)

@@ -126,7 +126,7 @@ async def _show_profile(request: Request) -> Response:
     try:
         text = await _make_profile(kind, seconds)
     except profiles.Busy:
-        text = "Could not enable profiling: another profile is being made"
+        text = "Could not enable profiling: another profile is running"
         return error_response(500, text, {"X-Go-Pprof": "1"})
     return Response(200, text, headers=_TEXT)
 

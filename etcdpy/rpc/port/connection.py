@@ -245,7 +245,7 @@ class Connection(asyncio.Protocol):
         """Close this connection because the total size of unread responses is over the limit."""
         engine, grpc = self._engine, self.grpc
         assert engine is not None and grpc is not None, "a connection without responses"  # noqa: PT018
-        detail = "too many bytes of responses are not read"
+        detail = "too many unread response bytes"
         self._port.report.ended(Reason.UNREAD_CONNECTION, grpc.client.address, grpc.client.user, detail)
         engine.close(ErrorCode.ENHANCE_YOUR_CALM, detail)
         self.schedule_flush()

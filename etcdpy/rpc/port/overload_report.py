@@ -29,11 +29,11 @@ NAMED_CLIENTS_MAX: Final = 3
 class Reason(Enum):
     """Why the server ended an RPC or connection. Values are log messages; names are metric labels."""
 
-    UNREAD_STREAM = "reset a stream that is not read while memory is short"
+    UNREAD_STREAM = "reset an unread stream under memory pressure"
     UNREAD_CONNECTION = "closed the connection of a client that does not read its responses"
-    SLOW_REQUEST = "ended a call whose request does not arrive while memory is short"
-    TOO_MANY_REQUESTS = "refused a call because too many wait"
-    FLOOD = "closed the connection of a client that exceeds a limit of HTTP/2"
+    SLOW_REQUEST = "aborted a slowly arriving request under memory pressure"
+    TOO_MANY_REQUESTS = "refused a request because too many are pending"
+    FLOOD = "closed the connection of a client that exceeded an HTTP/2 limit"
     TOO_MANY_CONNECTIONS = "refused a connection because there are too many"
     IDLE_CONNECTION = "closed an idle connection to make room for a new one"
 
@@ -90,15 +90,15 @@ class OverloadReport:
     def families(self) -> Iterator[Family]:
         """Yield the metrics."""
         shared = self._shared
-        text = "Clients whose calls have been waiting for their turn for more than a second."
+        text = "Clients whose requests have been delayed by backpressure for more than a second."
         yield Family.single("etcdpy_clients_slowed", "gauge", text, self._slowed_count)
-        text = "Calls that wait for their turn or for memory, by what they need."
+        text = "Requests currently delayed by backpressure, by the resource they need."
         waiting = Family("etcdpy_client_waiting_calls", "gauge", text)
-        waits = Family("etcdpy_client_waits_total", "counter", "Times that a call had to wait, by its need.")
+        waits = Family("etcdpy_client_waits_total", "counter", "Total number of request delays, by resource.")
         for need in Need:
             waiting.add(shared.waiting_calls(need), labels(need=need.value))
             waits.add(shared.waits[need], labels(need=need.value))
-        text = "Calls and connections of clients that were refused or ended because of a limit."
+        text = "Client requests and connections that were refused or aborted because of a limit."
         ended = Family("etcdpy_client_ended_total", "counter", text)
         for reason, count in self._ended.items():
             ended.add(count, labels(reason=reason.name.lower()))

@@ -260,10 +260,10 @@ class Port:
         """Yield the port's metrics: client connections and memory use, each with its limit."""
         limits = self.limits
         for name, what, used, limit in (
-            ("connections", "Open connections of clients", len(self.connections), limits.connections_max),
+            ("connections", "Open client connections", len(self.connections), limits.connections_max),
             (
                 "request_bytes",
-                "Bytes of requests that are not answered yet",
+                "Bytes of unanswered requests",
                 self.request_bytes,
                 limits.request_bytes_total_max,
             ),
@@ -276,7 +276,7 @@ class Port:
         ):
             yield Family.single(f"etcdpy_client_{name}", "gauge", f"{what}.", used)
             yield Family.single(f"etcdpy_client_{name}_limit", "gauge", f"{what}: the limit.", limit)
-        text = "Connections of clients that were closed as they came because there were too many."
+        text = "Client connections that were refused because of the connection limit."
         yield Family.single("etcdpy_client_connections_refused_total", "counter", text, self.refused)
         yield from self.report.families()
 
