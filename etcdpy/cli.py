@@ -93,6 +93,7 @@ def run_command(arguments: list[str], root_password: str) -> int:
     for message, fields in config_rules.find_warnings(config):
         log.warn(message, **fields)
     gc.disable()  # GC during imports adds 10 % to their time and frees nothing; `embed.run` re-enables it
+    silence_grpc()
     from etcdpy import embed
 
     return embed.run(config, log, root_password)
@@ -104,9 +105,18 @@ def run_proxy(name: str, arguments: Sequence[str]) -> int:
         from etcdpy.proxy import gateway
 
         return gateway.main(arguments)
+    silence_grpc()
     from etcdpy.proxy import grpc_proxy
 
     return grpc_proxy.main(arguments)
+
+
+def silence_grpc() -> None:
+    """Turn off grpcio's own log, unless the user has configured it. Call this before importing `grpc`.
+
+    Its threads write directly to standard error. If that blocks, a failed handshake is never retried.
+    """
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 
 def check_config(settings: Config | ConfigError, messages: Sequence[DeferredLog]) -> int:

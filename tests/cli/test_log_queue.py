@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 
+import grpc
 import pytest
 
 from etcdpy import process
@@ -138,6 +139,33 @@ def test_a_server_whose_standard_error_is_never_read_serves_and_stops(tmp_path, 
             server.kill()
             os.close(reader)
             os.close(writer)
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+def test_a_proxy_whose_standard_error_is_never_read_retries_failed_handshakes(tmp_path, monkeypatch):
+    monkeypatch.delenv("GRPC_VERBOSITY", raising=False)
+    reader, writer = full_pipe()
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    with open(reader), open(writer, "wb"), socket.create_server(("127.0.0.1", 0)) as member:
+        member.settimeout(15)
+        arguments = [
+            *("grpc-proxy", "start", f"--listen-addr={address}", f"--data-dir={tmp_path}"),
+            f"--endpoints=https://127.0.0.1:{member.getsockname()[1]}",
+        ]
+        with (
+            subprocess.Popen([*etcdpy_command(), *arguments], stderr=writer) as proxy,
+            grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel,
+        ):
+            try:
+                call = channel.unary_unary("/etcdserverpb.KV/Range").future(b"\n\1k", wait_for_ready=True)
+                for _ in range(3):
+                    with member.accept()[0] as connection:
+                        connection.recv(4096)
+                        connection.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+                call.cancel()
+            finally:
+                proxy.kill()
 
 
 def test_a_hung_thread_and_a_blocked_traceback_do_not_prevent_the_exit():
