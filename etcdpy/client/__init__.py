@@ -1,9 +1,9 @@
 """Client library for etcd: `Client` for threads, `AsyncClient` for asyncio. See `docs/program/client.md`.
 
-It does not use the server's code and works with every etcd from 3.4 on.
+It does not use the server's code, and works with etcd 3.4 and later.
 
-Names are imported on first use (PEP 562), so a program that needs only a part, such as `etcdpyctl`, loads
-only that part. Type checkers read the imports, Python reads the table.
+Names are imported on first use (PEP 562), so a program such as `etcdpyctl` loads only the parts that it
+needs. Type checkers read the import statements below; at run time, `_NAMES` is used instead.
 """
 
 from __future__ import annotations
@@ -128,7 +128,7 @@ _NAMES: Final = {
 _MODULES: Final = ("compare", "op")
 _MODULE_OF: Final = {name: module for module, names in _NAMES.items() for name in names.split()}
 
-if not TYPE_CHECKING:  # otherwise type checkers would accept any name
+if not TYPE_CHECKING:  # hide `__getattr__`, or type checkers would accept any name
     __all__ = [*_MODULES, *_MODULE_OF]
 
     def __getattr__(name: str) -> object:

@@ -1,4 +1,4 @@
-"""Checks the timeouts and TTLs that users pass, so that a mistake fails at the call, with its cause."""
+"""Validates timeouts and TTLs, so that mistakes raise a clear error in the caller."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from typing import SupportsFloat, SupportsIndex
 
 
 def checked_timeout(seconds: object) -> float | None:
-    """Return a timeout in seconds, None for no limit. Raises TypeError or ValueError.
+    """Return a timeout in seconds, or None for no limit. Raises TypeError or ValueError.
 
-    A negative timeout is valid and has passed, because programs compute it from their own deadline.
+    A negative timeout is valid and counts as expired, because programs compute timeouts from their own
+    deadlines.
     """
     if seconds is None:
         return None
@@ -19,7 +20,7 @@ def checked_timeout(seconds: object) -> float | None:
 
 
 def checked_interval(seconds: object, name: str) -> float:
-    """Return a time in seconds that cannot be unlimited. Raises TypeError or ValueError."""
+    """Return a finite number of seconds. Raises TypeError or ValueError."""
     number = _as_seconds(seconds, name)
     if math.isinf(number):
         raise ValueError(f"`{name}` is a finite number of seconds, not {seconds!r}")
@@ -30,9 +31,9 @@ def checked_ttl(ttl: object, *, is_positive: bool = False) -> int:
     """Return a time to live in whole seconds. Raises TypeError or ValueError.
 
     Args:
-        is_positive: refuse 0 and less, for which a server would grant its minimum.
+        is_positive: reject values below 1, for which a server would grant its minimum TTL.
     """
-    if isinstance(ttl, float) and ttl.is_integer():  # as from `timedelta.total_seconds`
+    if isinstance(ttl, float) and ttl.is_integer():  # for example from `timedelta.total_seconds`
         ttl = int(ttl)
     if isinstance(ttl, bool) or not isinstance(ttl, SupportsIndex):
         raise TypeError(f"`ttl` is a whole number of seconds, not {ttl!r}")
@@ -43,7 +44,7 @@ def checked_ttl(ttl: object, *, is_positive: bool = False) -> int:
 
 
 def _as_seconds(seconds: object, name: str) -> float:
-    if not isinstance(seconds, (float, int, SupportsFloat)):  # the protocol alone is slow
+    if not isinstance(seconds, (float, int, SupportsFloat)):  # concrete types first: protocol checks are slow
         raise TypeError(f"`{name}` is a number of seconds, not {seconds!r}")
     if math.isnan(number := float(seconds)):
         raise ValueError(f"`{name}` is a number of seconds, not nan")

@@ -1,4 +1,4 @@
-"""Asyncio transport: channels of `grpc.aio`, bound to the event loop that runs when the first one opens."""
+"""Asyncio transport: `grpc.aio` channels, bound to the event loop in which the first one is opened."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ Request = TypeVar("Request", bound="Message")
 Response = TypeVar("Response", bound="Message")
 T = TypeVar("T")
 
-# With this text, `grpc.aio` reports a request that it could not send because the stream had already ended.
+# The error text with which `grpc.aio` reports a write to a stream that has already ended.
 _STREAM_ENDED_TEXT: Final = "Internal error from Core"
 _CLOSED_TEXT: Final = "Channel closed!"
-# How long closing a client waits for the removal of lock keys whose tasks were cancelled.
+# How long `close` waits for cancelled tasks to remove their lock keys.
 SHIELDED_WAIT_S: Final = 2.0
 
 
 class AsyncStream(Generic[Request, Response]):
-    """An asyncio call with a stream of requests and a stream of responses."""
+    """An asyncio bidirectional streaming RPC."""
 
     def __init__(
         self,
@@ -67,14 +67,14 @@ class AsyncStream(Generic[Request, Response]):
             async for response in self._call:
                 yield response
         except asyncio.CancelledError:
-            # `grpc.aio` raises this also when we have cancelled the call ourselves.
+            # `grpc.aio` also raises CancelledError when we have cancelled the RPC ourselves.
             task = asyncio.current_task()
             if not self._is_cancelled or (task is not None and task.cancelling()):
                 raise
         except grpc.aio.AioRpcError as error:
             if error.details() != _STREAM_ENDED_TEXT:
                 raise await self._examine(error) from None
-            # The server's own status is lost. As UNAVAILABLE, calls that may be repeated are.
+            # The server's status is lost. Report UNAVAILABLE, so that idempotent RPCs are retried.
             raise grpc.aio.AioRpcError(
                 grpc.StatusCode.UNAVAILABLE,
                 error.initial_metadata(),
@@ -85,9 +85,9 @@ class AsyncStream(Generic[Request, Response]):
     def cancel(self) -> None:
         self._is_cancelled = True
         forks.cancel_call(self._call, self._pid)
-        # If the call had already ended, grpcio's task still waits for the next request. None ends it.
+        # None stops grpcio's task, which keeps waiting for the next request even if the RPC has ended.
         self._outgoing.put_nowait(None)
-        # If the call has failed to connect, the task waits forever to send its first request.
+        # If the RPC failed to connect, grpcio's sender task would wait forever to send its first request.
         if self._sender is not None and self._pid == os.getpid():
             self._sender.cancel()
 
@@ -99,7 +99,7 @@ class AsyncCondition:
         self._notified = asyncio.Event()
 
     def notify(self) -> None:
-        # `set` wakes all waiting tasks. Later ones have to wait for the next call.
+        # `set` wakes all tasks that are waiting now. `clear` makes later tasks wait for the next `notify`.
         self._notified.set()
         self._notified.clear()
 
@@ -121,17 +121,17 @@ class AsyncTransport:
         self._settings = settings
         self._routes = Routes(settings)
         self._retired: list[grpc.aio.Channel] = []
-        """Channels that get no new calls. Their streams go on."""
+        """Replaced channels. They get no new RPCs, but their open streams continue."""
         self._channels: dict[Endpoint, grpc.aio.Channel] = {}
         self._methods: dict[tuple[str, Any], Any] = {}
-        """By the endpoint's text, which is quicker to hash than the endpoint, and the RPC."""
+        """Cached stubs by endpoint text and RPC. The text is faster to hash than the `Endpoint`."""
         self._is_closed = False
         self._tasks: set[asyncio.Task[None]] = set()
         self._shielded: set[asyncio.Task[None]] = set()
         forks.register(self)
 
     def after_fork(self) -> None:
-        """Leave the parent's channels and tasks alone."""
+        """Abandon the parent's channels and tasks without closing them."""
         forks.abandon(*self._channels.values(), *self._retired, self._routes, *self._tasks, *self._shielded)
         self._routes, self._retired = Routes(self._settings), []
         self._channels, self._methods, self._tasks, self._shielded = {}, {}, set(), set()
@@ -148,8 +148,8 @@ class AsyncTransport:
         try:
             response: Response = await method(request, timeout=timeout, metadata=metadata)
         except asyncio.CancelledError:
-            # `grpc.aio` raises this also when the channel is closed. The caller must learn that the request
-            # may have been sent, so raise what the blocking channels raise.
+            # `grpc.aio` also raises CancelledError when the channel is closed. The request may have been
+            # sent, so raise the same RpcError as the blocking channels.
             task = asyncio.current_task()
             if not self._is_closed or (task is not None and task.cancelling()):
                 raise
@@ -226,7 +226,7 @@ class AsyncTransport:
     def _forget_shielded(self, task: asyncio.Task[None]) -> None:
         self._shielded.discard(task)
         if not task.cancelled():
-            task.exception()  # otherwise asyncio logs it if the caller has stopped waiting
+            task.exception()  # retrieve it, or asyncio logs it if the caller has stopped waiting
 
     async def finish_shielded(self) -> None:
         """Wait a limited time for the coroutines of `run_shielded`."""
@@ -241,10 +241,10 @@ class AsyncTransport:
         await asyncio.sleep(0)
 
     async def close(self) -> None:
-        """Cancel the background tasks and close all channels, which ends their calls."""
+        """Cancel the background tasks and close all channels, which cancels their RPCs."""
         forks.reset_if_forked()
         self._is_closed = True
-        # A callback of a view runs in one of these tasks, and may be the caller.
+        # Skip the current task: it may be a view callback that is closing the client.
         tasks = (self._tasks | self._shielded) - {asyncio.current_task()}
         for task in tasks:
             task.cancel()
@@ -273,7 +273,7 @@ class AsyncTransport:
             self.run_in_background(self._close_if_failing(self._retired[-1]), "retire")
 
     async def _close_if_failing(self, channel: grpc.aio.Channel) -> None:
-        """Keep a retired channel from dialing again and again."""
+        """Close a retired channel that cannot connect. It would otherwise keep reconnecting forever."""
         await self.sleep(RETIRE_S)
         if channel.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
             self._retired.remove(channel)
@@ -293,7 +293,7 @@ class AsyncTransport:
                 rpc.path,
                 request_serializer=rpc.request.SerializeToString,
                 response_deserializer=rpc.response.FromString,
-                _registered_method=True,  # as generated stubs do; the path is prepared once
+                _registered_method=True,  # as in generated stubs, so that grpcio prepares the path only once
             )
             self._methods[endpoint.text, rpc] = method
         return method

@@ -38,14 +38,14 @@ class AuthStatus:
 
 
 class AuthCalls(Calls):
-    """The Auth service. While authentication is enabled, its calls need the role root.
+    """The Auth service. While authentication is enabled, its RPCs require the root role.
 
-    The exception is `user_get` for one's own user.
+    The exception is `user_get` for the caller's own user.
     """
 
     @sync_or_async
     async def auth_enable(self) -> None:
-        """Enable authentication. A user root with the role root must exist."""
+        """Enable authentication. The user `root` must exist and have the role `root`."""
         await self._send(rpcs.AUTH_ENABLE, pb.AuthEnableRequest())
 
     @sync_or_async
@@ -61,7 +61,7 @@ class AuthCalls(Calls):
 
     @sync_or_async
     async def user_add(self, name: str, password: str | None) -> None:
-        """Add a user. Without a password, it can log in only with a client certificate that has its name."""
+        """Add a user. A user without a password can log in only with a client certificate in that name."""
         options = auth_pb2.UserAddOptions(no_password=password is None)
         await self._send(
             rpcs.USER_ADD, pb.AuthUserAddRequest(name=name, password=password or "", options=options)
@@ -84,7 +84,7 @@ class AuthCalls(Calls):
 
     @sync_or_async
     async def user_change_password(self, name: str, password: str) -> None:
-        """Change a user's password. A client that logs in as this user needs it for its next token."""
+        """Change a user's password. That user's clients need the new password for their next token."""
         request = pb.AuthUserChangePasswordRequest(name=name, password=password)
         await self._send(rpcs.USER_CHANGE_PASSWORD, request)
 

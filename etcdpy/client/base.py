@@ -36,17 +36,17 @@ class Calls:
 
     @property
     def endpoints(self) -> tuple[str, ...]:
-        """The endpoints, beginning with the one in use; also those that `follow_members` has added."""
+        """The endpoints, starting with the current one. Includes those added by `follow_members`."""
         return self._caller.endpoints
 
     def within(self, timeout: float | None) -> Self:
-        """Return a copy of this client with another timeout per call, in seconds; None for no limit."""
+        """Return a copy of this client with a different timeout per request, in seconds or None."""
         view = copy.copy(self)
         view._timeout = checked_timeout(timeout)
         return view
 
     def at(self, endpoint: str) -> Self:
-        """Return a copy of this client that sends its calls only to this endpoint. Raises BadEndpoint.
+        """Return a copy of this client that sends its requests only to this endpoint. Raises BadEndpoint.
 
         Watches and lease renewals stay on the streams that all copies share.
         """
@@ -57,9 +57,9 @@ class Calls:
     def namespace(self, prefix: Key) -> Self:
         """Return a copy of this client that reads and writes only the keys below a prefix.
 
-        The prefix is added to the keys of all calls, watches and recipes, and removed from the keys that they
-        return. The copy shares the connections: closing either client closes both. Calls without keys, such
-        as `compact`, `revoke` and `snapshot`, concern the whole cluster.
+        The prefix is added to the keys of all requests, watches and recipes, and removed from the keys that
+        they return. The copy shares the connections: closing either client closes both. Methods without keys,
+        such as `compact`, `revoke` and `snapshot`, apply to the whole cluster.
 
         Args:
             prefix: usually ends with a separator, because `"app"` also covers the keys of `"app2"`.
@@ -84,10 +84,11 @@ class Calls:
         """Send one request and return the response, both as protobuf messages.
 
         Args:
-            timeout: seconds for all attempts together, None for no limit; the client's timeout by default.
+            timeout: seconds for all attempts together, or None for no limit. The default is the client's
+                timeout.
             endpoint: use only this endpoint.
-            repeatable: whether the call may be sent again when it is unknown whether it took effect; by
-                default as `rpc` says.
+            repeatable: whether the request may be retried when its outcome is unknown. The default is
+                `rpc.repeatable`.
 
         Raises:
             EtcdError: the subclass for the status.
@@ -119,7 +120,7 @@ class Calls:
         """Run an operation built with `op`: `client.run(op.get("k"))` is the same as `client.get("k")`."""
         return await self._run(operation)
 
-    # Coroutines for the other methods of the client, synchronous or not.
+    # Internal coroutines, shared by the blocking and the asyncio methods.
 
     async def _run(self, operation: Operation[T]) -> T:
         response = await self._caller.call(

@@ -1,6 +1,6 @@
-"""Sends calls to the cluster: chooses the endpoint, adds the token, observes the deadline and retries.
+"""Sends RPCs to the cluster: chooses the endpoint, adds the token, enforces the deadline and retries.
 
-`Caller` decides what happens when a call fails. A `Transport` sends one request to one endpoint.
+`Caller` decides what happens when an RPC fails. A `Transport` sends one request to one endpoint.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ Request = TypeVar("Request", bound="Message")
 Response = TypeVar("Response", bound="Message")
 
 
-# After these errors the next call goes to another endpoint, even if this call is not retried.
+# After these errors the next RPC goes to another endpoint, even if the failed RPC is not retried.
 _MEMBER_IN_TROUBLE: Final = frozenset({grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED})
 
 
@@ -60,17 +60,17 @@ Timeout = float | Default | None
 
 @dataclass(slots=True)
 class _SharedState:
-    """What a caller and its copies must see alike."""
+    """State that a `Caller` shares with its copies."""
 
     is_closed: bool = False
 
 
 class Caller:
-    """Sends calls to the current endpoint and moves to the next one when it fails.
+    """Sends RPCs to the current endpoint, and fails over to the next endpoint on errors.
 
     Attributes:
-        on_failure: called with the endpoint after each attempt that could not reach it or had no response.
-        namespace: translates the keys of all requests and responses; None for the keys of the cluster.
+        on_failure: called with the endpoint after each attempt that could not reach it or got no response.
+        namespace: translates the keys of all requests and responses; None leaves them unchanged.
     """
 
     def __init__(self, settings: Settings, transport: Transport) -> None:
@@ -86,16 +86,16 @@ class Caller:
         self._token_cache = TokenCache(transport, self._authenticate)
 
     def with_metadata(self, metadata: Metadata) -> Caller:
-        """Return a caller that sends this metadata with each call, for example the token of another user.
+        """Return a copy that adds this metadata to each RPC, for example another user's token.
 
-        It has the same connections, and all these callers leave an endpoint together when it fails.
+        The copy shares the connections and the current endpoint, so all copies fail over together.
         """
         caller = copy.copy(self)
         caller._metadata = tuple(metadata)
         return caller
 
     def with_namespace(self, prefix: bytes) -> Caller:
-        """Return a caller with the same connections whose keys are below this prefix of our own keys."""
+        """Return a copy that shares the connections and appends `prefix` to the current namespace."""
         from etcdpy.client.namespace import Namespace
 
         caller = copy.copy(self)
@@ -119,16 +119,16 @@ class Caller:
 
     @property
     def endpoints(self) -> tuple[str, ...]:
-        """The endpoints, as they were given to the client, beginning with the one in use."""
+        """The endpoints as they were passed to the client, starting with the current one."""
         return tuple(endpoint.text for endpoint in self._endpoints)
 
     @property
     def current_endpoint(self) -> Endpoint:
-        """The endpoint in use until it fails."""
+        """The endpoint that RPCs use until it fails."""
         return self._endpoints[0]
 
     def mark_failed(self, failed: Endpoint) -> None:
-        """Switch to the next endpoint, unless another call has switched already."""
+        """Switch to the next endpoint, unless another RPC has already switched."""
         if self.on_failure is not None:
             self.on_failure(failed)
         with self._endpoints_lock:
@@ -144,7 +144,7 @@ class Caller:
             self._endpoints[:] = parsed
 
     def add_endpoint(self, endpoint: Endpoint) -> None:
-        """Add an endpoint, to be used after all others."""
+        """Append an endpoint to the failover order."""
         with self._endpoints_lock:
             self._endpoints.append(endpoint)
 
@@ -157,7 +157,7 @@ class Caller:
         """Return the endpoint with this text, which need not be one of the client's. Raises BadEndpoint."""
         return next((one for one in self._endpoints if one.text == text), None) or Endpoint.parse(text)
 
-    # Calls.
+    # RPCs.
 
     async def call(
         self,
@@ -169,14 +169,14 @@ class Caller:
         repeatable: bool | None = None,
         writes: bool = False,
     ) -> Response:
-        """Send a request and return its response, retried as far as the rules and the timeout allow.
+        """Send a request and return its response. Retry as far as `retry.py` and the timeout allow.
 
         Args:
             rpc: for a bidirectional stream, the first response is returned and the stream is cancelled.
             timeout: seconds for all attempts together; None for no limit.
             endpoint: use only this endpoint.
             repeatable: overrides the default of `rpc`; see `rpcs`.
-            writes: the call changes something although it is repeatable, so errors need `maybe_applied`.
+            writes: the RPC changes state although it is repeatable, so its errors must set `maybe_applied`.
 
         Raises:
             EtcdError: the subclass for the status.
@@ -188,7 +188,7 @@ class Caller:
         if repeatable is None:
             repeatable = getattr(rpc, "repeatable", False)
         has_user = self.settings.user is not None
-        attempts: Attempts | None = None  # most calls succeed at once and need neither of these
+        attempts: Attempts | None = None  # created lazily, like `backoff`: most RPCs succeed at once
         backoff: Backoff | None = None
         try:
             while True:
@@ -235,16 +235,17 @@ class Caller:
     def _error_of_attempt(
         self, raw: grpc.RpcError | Unavailable | ValueError, deadline: float | None
     ) -> EtcdError:
-        """Return the EtcdError for an exception of the transport. Raises Closed."""
+        """Convert a transport exception to an EtcdError. Raises Closed."""
         if isinstance(raw, grpc.RpcError):
             error = error_from_rpc(raw)
             if isinstance(error, Cancelled) and deadline is not None and time.monotonic() >= deadline:
-                # The server knows the deadline, and its reset of the stream can arrive before grpcio's timer.
+                # The server also enforces the deadline, and its stream reset can arrive before grpcio's timer
+                # fires.
                 return error_from_status(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
             return error
         if isinstance(raw, Unavailable):
             return raw
-        # grpcio raises ValueError for a channel that was closed during the call.
+        # grpcio raises ValueError for a channel that was closed during the RPC.
         raise (Closed("the client is closed") if self.is_closed else raw) from None
 
     async def _prepare_retry(
@@ -256,7 +257,7 @@ class Caller:
         backoff: Backoff,
         deadline: float | None,
     ) -> None:
-        """Wait and select the endpoint for the next attempt, or raise if there is none."""
+        """Back off and select the endpoint for the next attempt, or raise if no retry is allowed."""
         if decision is Decision.RAISE:
             if error.code in _MEMBER_IN_TROUBLE:
                 self.mark_failed(target)
@@ -271,7 +272,7 @@ class Caller:
         if pause_s:
             await self.transport.sleep(pause_s)
             if deadline is not None and time.monotonic() >= deadline:
-                raise error  # the pause took longer; another attempt would only hide the cause
+                raise error  # the sleep overran the deadline; another attempt would only hide the cause
 
     async def receive(
         self,
@@ -283,8 +284,7 @@ class Caller:
     ) -> AsyncIterator[Response]:
         """Send a request and iterate over the stream of responses.
 
-        It is retried like a call that writes nothing until the first response arrives. A later error is
-        raised.
+        Until the first response arrives, the request is retried like a read. Later errors are raised.
         """
         fixed = None if endpoint is None else self.find_endpoint(endpoint)
         deadline = self.deadline(timeout)
@@ -313,16 +313,16 @@ class Caller:
             await self._prepare_retry(error, decision, target, token, backoff, deadline)
 
     def deadline(self, timeout: Timeout) -> float | None:
-        """Return the time on the monotonic clock at which a call that starts now must have ended."""
+        """Return the deadline on the monotonic clock for an RPC that starts now."""
         seconds = self.settings.timeout if isinstance(timeout, Default) else timeout
         return None if seconds is None else time.monotonic() + seconds
 
     def new_backoff(self, fixed: Endpoint | None = None) -> Backoff:
-        """Return the backoff for the attempts of one call."""
+        """Return a new backoff for the attempts of one RPC."""
         return Backoff(1 if fixed else len(self._endpoints), self.rng)
 
     def metadata(self, *, token: str = "", require_leader: bool = False) -> Metadata:
-        """Return the gRPC metadata of a call."""
+        """Return the gRPC metadata for an RPC."""
         pairs = [*self._metadata]
         if token:
             pairs.append(("token", token))
@@ -334,7 +334,7 @@ class Caller:
 
     @property
     def has_token(self) -> bool:
-        """Whether a cached token will be sent, instead of one that has to be fetched."""
+        """Whether a token is cached, so that the next RPC does not have to fetch one."""
         return self._token_cache.has_token
 
     def discard_token(self, token: str) -> None:

@@ -38,20 +38,20 @@ _TIMEOUT_S: Final = 10.0
 
 
 class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
-    """All API groups on one `Caller`."""
+    """Combines all API groups, which share one `Caller`."""
 
     @classmethod
     def from_env(cls, **settings: Unpack[SettingsArguments]) -> Self:
         """Return a client that is configured by etcdctl's variables, such as `ETCDCTL_ENDPOINTS`.
 
-        It reads the files of TLS and, with `ETCDCTL_DISCOVERY_SRV`, asks DNS before it returns.
+        Before it returns, it reads the TLS files and, if `ETCDCTL_DISCOVERY_SRV` is set, queries DNS.
 
         Args:
             settings: attributes of `Settings`, which take precedence over the variables.
 
         Raises:
             ValueError: a variable has an invalid value, or the user has no password.
-            OSError: a file of TLS cannot be used.
+            OSError: a TLS file cannot be used.
             Unavailable: DNS has no SRV records for the domain.
         """
         from etcdpy.client.environment import read_settings
@@ -78,10 +78,9 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
     """A client whose methods block the calling thread. Safe for concurrent use by threads.
 
     Args:
-        endpoints: one text, with commas between several endpoints, or a sequence of them; see
-            `Settings.endpoints`.
+        endpoints: a comma-separated string or a sequence of endpoints; see `Settings.endpoints`.
         user, password, tls, timeout: see `Settings`.
-        settings: has further settings. The other arguments are added to it.
+        settings: further settings, which are merged with the other arguments.
 
     Raises:
         ValueError: an argument contradicts a value that was set in `settings`.
@@ -124,11 +123,11 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
     def semaphore(
         self, name: Key, limit: int, *, ttl: int = LOCK_TTL_S, lease: Lease | None = None
     ) -> Semaphore:
-        """Return a semaphore with this name, of which the object can hold one permit. No request is sent yet.
+        """Return a handle for one permit of the semaphore with this name. No request is sent yet.
 
         Args:
-            limit: the highest number of holders. If clients disagree, each holder's limit is respected.
-            ttl: seconds after which others can have the permit if this client has died.
+            limit: the maximum number of holders. If clients disagree, each holder's limit is respected.
+            ttl: seconds after which others can acquire the permit if this client has died.
             lease: hold the permit with this lease; a lease can hold several permits.
         """
         from etcdpy.client.semaphore import Semaphore
@@ -148,11 +147,11 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
 
         Args:
             ttl: seconds after which an item returns to the queue if its worker has died.
-            lease: hold all items with this lease, which saves two writes for each.
+            lease: hold all items with this lease, which saves two writes per item.
             retry_delay: seconds until an item that this worker returns is delivered again. The delay doubles
                 with each delivery, up to an hour or `retry_delay`, whichever is longer.
             max_deliveries: an item that is not done after this many deliveries becomes a dead letter.
-                Deliveries to workers with neither argument do not count.
+                Deliveries count only if their worker sets `retry_delay` or `max_deliveries`.
         """
         from etcdpy.client.work_queue import WorkQueue
 
@@ -179,10 +178,11 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
         raise conflict()
 
     def close(self) -> None:
-        """End all calls, watches and renewals and close the connections, also for copies of this client.
+        """Stop all RPCs, watches and renewals, and close the connections. This also closes all copies.
 
-        Those who wait for a lock, a leadership, a permit or an item get `Closed`, and their places are freed.
-        That takes at most 2 s. What is held, and all other leases, expire with their TTL.
+        Callers that are waiting for a lock, an election, a permit or an item get `Closed`, and are removed
+        from the waiting line, which takes at most 2 s. Anything already held, and all other leases, expire
+        with their TTL.
         """
         run_sync(self._leave_lines())
         self._close_streams()
@@ -198,7 +198,7 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
 
 
 class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
-    """A client whose methods are awaited, on the event loop that runs at its first call.
+    """A client for asyncio. It is bound to the event loop in which it sends its first request.
 
     Args:
         endpoints, user, password, tls, timeout, settings: as for `Client`.
@@ -241,11 +241,11 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
     def semaphore(
         self, name: Key, limit: int, *, ttl: int = LOCK_TTL_S, lease: AsyncLease | None = None
     ) -> AsyncSemaphore:
-        """Return a semaphore with this name, of which the object can hold one permit. No request is sent yet.
+        """Return a handle for one permit of the semaphore with this name. No request is sent yet.
 
         Args:
-            limit: the highest number of holders. If clients disagree, each holder's limit is respected.
-            ttl: seconds after which others can have the permit if this client has died.
+            limit: the maximum number of holders. If clients disagree, each holder's limit is respected.
+            ttl: seconds after which others can acquire the permit if this client has died.
             lease: hold the permit with this lease; a lease can hold several permits.
         """
         from etcdpy.client.semaphore import AsyncSemaphore
@@ -265,11 +265,11 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
 
         Args:
             ttl: seconds after which an item returns to the queue if its worker has died.
-            lease: hold all items with this lease, which saves two writes for each.
+            lease: hold all items with this lease, which saves two writes per item.
             retry_delay: seconds until an item that this worker returns is delivered again. The delay doubles
                 with each delivery, up to an hour or `retry_delay`, whichever is longer.
             max_deliveries: an item that is not done after this many deliveries becomes a dead letter.
-                Deliveries to workers with neither argument do not count.
+                Deliveries count only if their worker sets `retry_delay` or `max_deliveries`.
         """
         from etcdpy.client.work_queue import AsyncWorkQueue
 
@@ -296,10 +296,11 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
         raise conflict()
 
     async def close(self) -> None:
-        """End all calls, watches and renewals and close the connections, also for copies of this client.
+        """Stop all RPCs, watches and renewals, and close the connections. This also closes all copies.
 
-        Those who wait for a lock, a leadership, a permit or an item get `Closed`, and their places are freed.
-        That takes at most 2 s. What is held, and all other leases, expire with their TTL.
+        Callers that are waiting for a lock, an election, a permit or an item get `Closed`, and are removed
+        from the waiting line, which takes at most 2 s. Anything already held, and all other leases, expire
+        with their TTL.
         """
         await self._leave_lines()
         await self._transport.finish_shielded()
@@ -316,10 +317,10 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
 
 
 def _merge_settings(settings: Settings | None, **arguments: Any) -> Settings:
-    """Return the settings with the arguments that were passed. Raises ValueError."""
+    """Merge the explicitly passed arguments into `settings`. Raises ValueError on a contradiction."""
     defaults = Settings()
     settings = settings or defaults
-    # Compared by identity, so that an argument counts even if it equals its default.
+    # Compare by identity, so that an explicit argument counts even if it equals its default.
     omitted = {"endpoints": DEFAULT_ENDPOINT, "timeout": _TIMEOUT_S}
     given = {name: value for name, value in arguments.items() if value is not omitted.get(name)}
     if "endpoints" in given:

@@ -1,6 +1,6 @@
 """The Cluster and Maintenance services: members, status, alarms, defragmentation, snapshots, downgrades.
 
-Calls about one member (`status`, `hash_kv`, `defragment`, `snapshot`) go to the current endpoint;
+Requests about one member (`status`, `hash_kv`, `defragment`, `snapshot`) go to the current endpoint;
 `client.at(endpoint)` selects another one.
 """
 
@@ -52,10 +52,10 @@ class Status:
     """The status of one member. Sizes are in bytes.
 
     Attributes:
-        db_size, db_size_in_use: of the database file, and of its part that `defragment` would keep.
-        leader: the id of the leader, as far as this member knows; 0 for none.
-        raft_index, raft_applied_index: the last committed entry of the log, and the last applied one.
-        errors: the active alarms, and the lack of a leader.
+        db_size, db_size_in_use: the size of the database file, and of the part that `defragment` would keep.
+        leader: the id of the leader according to this member; 0 for none.
+        raft_index, raft_applied_index: the indexes of the last committed and the last applied log entry.
+        errors: one text for each active alarm, and one if there is no leader.
     """
 
     header: Header
@@ -89,7 +89,7 @@ class HashKv:
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
-    """An active alarm. Until `disarm` ends it, the cluster refuses puts."""
+    """An active alarm. The cluster rejects puts until the alarm is cleared, for example with `disarm`."""
 
     member_id: int
     kind: AlarmKind
@@ -102,13 +102,13 @@ class ClusterCalls(Calls):
 
     @sync_or_async
     async def member_list(self, *, linearizable: bool = True) -> list[Member]:
-        """Return all members; with `linearizable=False`, as the contacted member knows them."""
+        """Return all members. With `linearizable=False`, return the contacted member's local list."""
         response = await self._send(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=linearizable))
         return [_member(one) for one in response.members]
 
     @sync_or_async
     async def member_add(self, peer_urls: Iterable[str], *, learner: bool = False) -> Member:
-        """Add a member before it starts."""
+        """Add a member to the cluster. Call this before you start the new member."""
         request = pb.MemberAddRequest(peerURLs=list(peer_urls), isLearner=learner)
         return _member((await self._send(rpcs.MEMBER_ADD, request)).member)
 
@@ -162,7 +162,7 @@ class ClusterCalls(Calls):
 
     @sync_or_async
     async def hash_kv(self, revision: int = 0) -> HashKv:
-        """Return the hash of one member's keys up to a revision, 0 for the newest."""
+        """Return the hash of one member's keys up to a revision; 0 means the current revision."""
         response = await self._send(rpcs.HASH_KV, pb.HashKVRequest(revision=revision))
         return HashKv(
             header_from(response.header), response.hash, response.compact_revision, response.hash_revision
@@ -227,7 +227,7 @@ class ClusterCalls(Calls):
 
     @sync_or_async_iterator
     async def snapshot(self) -> AsyncIterator[bytes]:
-        """Iterate over the pieces of a member's database; the last 32 bytes are the SHA-256 of the others."""
+        """Iterate over a member's database in chunks. The last 32 bytes are the SHA-256 of the rest."""
         async for response in self._receive(rpcs.SNAPSHOT, pb.SnapshotRequest()):
             yield response.blob
 

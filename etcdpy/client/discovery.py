@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from etcdpy.client.keys import Key
     from etcdpy.client.lease import BaseLease, LeaseCalls
 
-# How often a registration looks at its lease. The deletion of its key is noticed at once.
+# Interval at which a registration checks its lease. A deletion of its key is detected immediately.
 LOOK_INTERVAL_S: Final = 1.0
 
 _log: Final = logging.getLogger("etcdpy.client")
@@ -43,8 +43,8 @@ class Instance:
     """One registered instance of a service.
 
     Attributes:
-        address: where it serves, usually `host:port`.
-        metadata: any JSON value; None if it has none.
+        address: the address of the instance, usually `host:port`.
+        metadata: any JSON value; None if there is no metadata.
     """
 
     address: str
@@ -52,7 +52,7 @@ class Instance:
 
 
 def encode_instance(instance: Instance) -> bytes:
-    """Return the stored value. Raises TypeError or ValueError if the metadata is not JSON."""
+    """Encode an instance for storage. Raises TypeError or ValueError if the metadata is not JSON."""
     fields = {"Op": 0, "Addr": instance.address, "Metadata": instance.metadata}
     try:
         return json.dumps(fields, separators=(",", ":"), allow_nan=False).encode()
@@ -61,7 +61,7 @@ def encode_instance(instance: Instance) -> bytes:
 
 
 def decode_instance(value: bytes) -> Instance:
-    """Return the instance in a stored value. As in Go, the case of field names does not matter."""
+    """Decode a stored instance. As in Go, field names are case-insensitive."""
     parsed = json.loads(value)
     fields = {name.lower(): one for name, one in parsed.items()} if isinstance(parsed, dict) else {}
     address = fields.get("addr")
@@ -71,9 +71,9 @@ def decode_instance(value: bytes) -> Instance:
 
 
 async def write_registration(client: Calls, key: bytes, value: bytes, lease: int) -> int:
-    """Write a key unless it is written after this call has begun. Return the revision of the store.
+    """Write a key, unless it was modified after this function started. Return the store's revision.
 
-    The condition makes the request safe to repeat: a second or late copy replaces no newer registration.
+    The condition makes retries safe: a duplicate or delayed request cannot overwrite a newer registration.
     """
     revision = (await client._run(op.get(key, count_only=True))).header.revision
     txn = op.txn(compare.mod_revision(key, "<", revision + 1), op.put(key, value, lease=lease))
@@ -81,14 +81,14 @@ async def write_registration(client: Calls, key: bytes, value: bytes, lease: int
 
 
 class BaseService(BaseView[Instance]):
-    """Common part of `Service` and `AsyncService`."""
+    """Base class of `Service` and `AsyncService`."""
 
     def __init__(self, client: LeaseCalls, service: Key) -> None:
         super().__init__(client, prefix(checked_name("service", service) + b"/"), decode_instance)
 
     @property
     def addresses(self) -> list[str]:
-        """The addresses that are registered now, sorted, each once."""
+        """The currently registered addresses, sorted and without duplicates."""
         return sorted({instance.address for instance in self.values()})
 
 
@@ -101,7 +101,7 @@ class AsyncService(BaseService, AsyncView[Instance]):
 
 
 class BaseRegistration:
-    """Common part of `Registration` and `AsyncRegistration`.
+    """Base class of `Registration` and `AsyncRegistration`.
 
     Attributes:
         key: the key of this instance.
@@ -121,7 +121,7 @@ class BaseRegistration:
         self._written_with = 0
         """The lease with which the key was last written."""
         self._unseen_revision = 0
-        """The revision of that write until the follower has it. Before, the key seems to be missing."""
+        """The revision of our last write. Until the follower reaches it, the key only seems missing."""
         self._follower = Follower(client._caller, self.key, None, is_async=isinstance(self, AsyncMixin))
 
     @property
@@ -132,7 +132,7 @@ class BaseRegistration:
 
     @sync_or_async
     async def close(self) -> None:
-        """Remove the address at once. In a child process, the parent's address stays.
+        """Remove the address immediately. In a forked child, the parent's registration is left in place.
 
         Raises:
             EtcdError: the cluster could not be reached. The address then disappears within its TTL.
@@ -170,7 +170,8 @@ class BaseRegistration:
                     await changes._next(LOOK_INTERVAL_S)
             except Closed:
                 return
-            except (EtcdError, OSError, RuntimeError) as error:  # also a file of TLS, or too many threads
+            # Includes unusable TLS files and thread limits
+            except (EtcdError, OSError, RuntimeError) as error:
                 if not is_failing and not self._follower.has_ended:
                     _log.warning("%r is lost, and cannot be registered again yet: %s", self.key, error)
                 is_failing = True
@@ -185,7 +186,8 @@ class BaseRegistration:
             return False
         self._unseen_revision = 0  # a restore may lower the revision
         kv = snapshot.kv(self.key)
-        # A key with another lease belongs to another process. Taking it back would never end.
+        # A key with a different lease belongs to another process. Overwriting it would start an endless
+        # fight.
         return kv is None or kv.lease == 0 or (kv.lease == lease.id and kv.value != self._value)
 
     async def _write(self) -> None:
@@ -195,7 +197,7 @@ class BaseRegistration:
         except LeaseNotFound:
             revision = await self._put()
         self._unseen_revision = revision
-        # Otherwise `is_registered` would still be false.
+        # Wait for the follower to see the write, or `is_registered` would still be false.
         with contextlib.suppress(TimeoutError):
             await self._follower.wait_for_revision(revision, LOOK_INTERVAL_S)
 
@@ -204,7 +206,7 @@ class BaseRegistration:
         if lease is None or not lease.is_held:
             self._follower.check_open()
             lease = self._lease = await client._lease(self._ttl, 0)
-            if self._follower.has_ended:  # `close` has not seen this lease
+            if self._follower.has_ended:  # a concurrent `close` missed this lease
                 await lease._revoke()
         self._follower.check_open()
         try:

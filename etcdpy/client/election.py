@@ -1,4 +1,4 @@
-"""Leader election: one of the candidates leads, and every client can observe which one."""
+"""Leader election: one candidate is the leader at a time, and any client can observe which one."""
 
 from __future__ import annotations
 
@@ -22,20 +22,20 @@ if TYPE_CHECKING:
 
 
 class BaseElection(QueueEntry):
-    """Common part of `Election` and `AsyncElection`."""
+    """Base class of `Election` and `AsyncElection`."""
 
     @sync_or_async
     async def campaign(self, value: str | bytes, timeout: float | None = None) -> bool:
-        """Wait until this client leads. After `timeout` seconds, withdraw and return False.
+        """Wait until this client is the leader. After `timeout` seconds, withdraw and return False.
 
         Args:
-            value: published to the other clients while this one leads, for example its address.
+            value: published to other clients while this client is the leader, for example its address.
         """
         return await self._acquire(as_bytes(value), timeout)
 
     @sync_or_async
     async def proclaim(self, value: str | bytes) -> None:
-        """Publish another value while this client leads. Raises NotHeld."""
+        """Publish a new value while this client is the leader. Raises NotHeld."""
         claim = self._held_claim()
         assert claim.lease is not None
         put = op.put(claim.key, value, lease=claim.lease.id)
@@ -45,12 +45,12 @@ class BaseElection(QueueEntry):
 
     @sync_or_async
     async def resign(self) -> None:
-        """Resign as leader, or end a campaign, which then raises NotHeld. Does nothing otherwise."""
+        """Resign as leader, or abort a running `campaign`, which raises NotHeld. Otherwise do nothing."""
         await self._release()
 
     @sync_or_async
     async def leader(self) -> KeyValue | None:
-        """Return the leader's key and value, None if there is no leader."""
+        """Return the leader's key and value, or None if there is no leader."""
         return (await self._client._run(op.get(prefix(self._prefix), sort_by="create", limit=1))).kv
 
     @sync_or_async_iterator
@@ -89,7 +89,7 @@ class BaseElection(QueueEntry):
 
 
 def _apply_revision(events: deque[Event], candidates: dict[bytes, KeyValue]) -> None:
-    """Remove the events of the first revision, and update the candidates with them."""
+    """Pop all events of the oldest revision and apply them to `candidates`."""
     revision = events[0].revision
     while events and events[0].revision == revision:
         event = events.popleft()

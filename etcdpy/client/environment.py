@@ -33,12 +33,12 @@ def _parse_timeout(text: str) -> float:
 
 
 def _parse_limit(text: str) -> int:
-    """Return a limit in bytes. For etcdctl, 0 selects the default."""
+    """Parse a size limit in bytes. 0 selects the default, as in etcdctl, which here is no limit."""
     limit = int(text, 0)
     return limit if limit > 0 else -1
 
 
-# The settings that one flag determines: the flag, and the function that converts its text.
+# For each setting that maps to one etcdctl flag: the flag's name and its parser.
 _FLAGS: Final[dict[str, tuple[str, Callable[[str], object]]]] = {
     "timeout": ("command-timeout", _parse_timeout),
     "dial_timeout": ("dial-timeout", _parse_timeout),
@@ -50,9 +50,9 @@ _FLAGS: Final[dict[str, tuple[str, Callable[[str], object]]]] = {
 
 
 def read_settings(given: Mapping[str, Any]) -> Settings:
-    """Return the settings with the given attributes, and with those of the variables for the rest.
+    """Build settings from the `given` attributes, and from environment variables for the rest.
 
-    Raises like `Client.from_env`.
+    Raises the same errors as `Client.from_env`.
     """
     found = _read_credentials(given)
     for name, (flag, parse) in _FLAGS.items():
@@ -110,7 +110,7 @@ def _parse_endpoints(text: str) -> tuple[str, ...]:
 
 
 def _parse(flag: str, parse: Callable[[str], T], default: T) -> T:
-    """Return the converted value of a flag's variable. Raises ValueError with the name of the variable."""
+    """Parse a flag's environment variable. Raises ValueError with the variable's name."""
     text = _text(flag)
     try:
         return parse(text) if text else default
@@ -119,7 +119,7 @@ def _parse(flag: str, parse: Callable[[str], T], default: T) -> T:
 
 
 def _text(flag: str) -> str:
-    """Return the text of a flag's variable, empty if it is not set."""
+    """Return the text of a flag's environment variable, or an empty string if it is not set."""
     name = variable_name(flag)
-    # The first name of an environment file can begin with a byte order mark.
+    # The first variable name in an environment file can begin with a byte order mark.
     return variable_value(flag, os.environ.get(name) or os.environ.get(BOM + name, ""))

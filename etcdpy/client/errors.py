@@ -1,7 +1,7 @@
 """Exceptions of the client: one class for each gRPC status code, with subclasses for some of etcd's errors.
 
-`error.code` is the gRPC status code and `error.text` is the server's text, unchanged. An error that programs
-want to distinguish from others with the same code has a subclass.
+`error.code` is the gRPC status code and `error.text` is the server's text, unchanged. Errors that programs
+need to distinguish from others with the same code have their own subclass.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ Code = grpc.StatusCode
 
 
 class EtcdError(Exception):
-    """A call has failed.
+    """Base class of the client's errors.
 
     Attributes:
         code: the gRPC status code.
         text: the text of the status, from etcd or from the gRPC library.
-        maybe_applied: the call writes something, was perhaps sent, and it is unknown whether it took effect.
-            The client does not repeat it for this reason; check the state before you do.
+        maybe_applied: the request was a write that may or may not have taken effect. The client does not
+            retry such a write; check the state before you retry it yourself.
     """
 
     def __init__(
@@ -50,7 +50,7 @@ def _new_error(kind: type[EtcdError], args: tuple[object, ...]) -> EtcdError:
 
 
 class Cancelled(EtcdError):
-    """CANCELLED: the call was cancelled, by this client or by the server."""
+    """CANCELLED: the request was cancelled, by this client or by the server."""
 
 
 class InvalidArgument(EtcdError):
@@ -78,7 +78,7 @@ class ResourceExhausted(EtcdError):
 
 
 class FailedPrecondition(EtcdError):
-    """FAILED_PRECONDITION: the state of the cluster does not allow the call."""
+    """FAILED_PRECONDITION: the state of the cluster does not allow the request."""
 
 
 class OutOfRange(EtcdError):
@@ -86,7 +86,7 @@ class OutOfRange(EtcdError):
 
 
 class Unimplemented(EtcdError):
-    """UNIMPLEMENTED: the server does not know the call."""
+    """UNIMPLEMENTED: the server does not implement the RPC."""
 
 
 class Unavailable(EtcdError):
@@ -98,11 +98,11 @@ class DataLoss(EtcdError):
 
 
 class NotSent(Unavailable):
-    """No endpoint could be reached, so the call certainly had no effect."""
+    """No endpoint could be reached, so the request certainly had no effect."""
 
 
 class NoLeader(Unavailable):
-    """The cluster has no leader, or the contacted member knows of none."""
+    """The cluster has no leader, or the contacted member does not know the leader."""
 
 
 class CompactedError(OutOfRange):
@@ -122,7 +122,7 @@ class FutureRevision(OutOfRange):
 
 
 class NoSpace(ResourceExhausted):
-    """The database exceeds its quota, or the alarm for that is still active."""
+    """The database exceeds its quota, or the NOSPACE alarm is still active."""
 
 
 class LeaseNotFound(NotFound):
@@ -149,7 +149,7 @@ class NotHeld(EtcdError):
 
 
 class Conflict(EtcdError):
-    """Other clients have changed the same keys during every attempt."""
+    """A transaction's conditions failed: in every attempt of `transact`, or in a queue item's `done`."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text, Code.ABORTED)
@@ -191,7 +191,8 @@ _BY_CODE: Final[Mapping[grpc.StatusCode, type[EtcdError]]] = {
 _BY_TEXT: Final[Mapping[str, type[EtcdError]]] = {
     TEXT_COMPACTED: CompactedError,
     TEXT_NO_LEADER: NoLeader,
-    # A Go server that notices the deadline before we do uses these texts, sometimes with code UNKNOWN.
+    # A Go server that hits the deadline before the client does sends these texts, sometimes with code
+    # UNKNOWN.
     "context deadline exceeded": DeadlineExceeded,
     "context canceled": Cancelled,
     "etcdserver: mvcc: required revision is a future revision": FutureRevision,
@@ -200,7 +201,8 @@ _BY_TEXT: Final[Mapping[str, type[EtcdError]]] = {
     "etcdserver: lease already exists": LeaseExists,
     "etcdserver: authentication failed, invalid user ID or password": AuthFailed,
 }
-# etcd's gRPC proxy sends errors with code UNKNOWN. These are the refusals of keys, leases and users.
+# etcd's gRPC proxy sends errors with code UNKNOWN, so the common key, lease and auth errors are classified by
+# their text.
 _WITHOUT_CODE: Final[Mapping[str, type[EtcdError]]] = {
     f"etcdserver: {text}": kind
     for kind, texts in {
@@ -230,8 +232,8 @@ _WITHOUT_CODE: Final[Mapping[str, type[EtcdError]]] = {
     }.items()
     for text in texts
 }
-# How the texts of the gRPC library begin if a call never left this process. It uses them when there is no
-# connection for a call; errors of a call that has a connection read differently.
+# Prefixes of grpcio's error texts for an RPC that never left this process because there was no connection.
+# Errors on an established connection have different texts.
 _NOT_SENT: Final = (
     "failed to connect to all addresses",
     "connections to all backends failing",

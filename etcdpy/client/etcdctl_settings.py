@@ -1,6 +1,6 @@
 """The rules for etcdctl's connection flags and variables, shared by `etcdpyctl` and `Client.from_env`.
 
-This module imports nothing large, so that a command line is parsed before the gRPC library is loaded.
+This module avoids heavy imports, so that a command line can be parsed before the gRPC library is loaded.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ if TYPE_CHECKING:
     from etcdpy.client.settings import Tls
 
 VARIABLE_PREFIX: Final = "ETCDCTL_"
-# As in etcd's client: servers close connections that ping more often.
+# The same minimum as in etcd's client, because servers close connections that ping too often.
 KEEPALIVE_TIME_S_MIN: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
 class TlsOptions:
-    """The options about TLS: client certificate, trusted CAs and verification."""
+    """etcdctl's TLS options: client certificate, trusted CAs and verification."""
 
     cert: str = ""
     key: str = ""
@@ -52,13 +52,13 @@ def variable_name(flag: str) -> str:
 
 
 def variable_value(flag: str, text: str) -> str:
-    """Remove the CR and the quotes of an environment file. A password is first tried with them."""
+    """Strip the CR and quotes that an environment file can leave in a value, except from passwords."""
     ends_with_password = flag == "password" or (flag == "user" and ":" in text and text[0] not in QUOTES)
     return text if ends_with_password and text != "\r" else unwrap(text)
 
 
 def split_user(user: str, password: str) -> tuple[str, str | None]:
-    """Return the name and the password in `--user` and `--password`; None if neither has a password."""
+    """Return the user name and password from `--user` and `--password`. A missing password is None."""
     if password:
         return user, password
     name, colon, rest = user.partition(":")
@@ -66,15 +66,16 @@ def split_user(user: str, password: str) -> tuple[str, str | None]:
 
 
 def plain_password(given: str) -> str:
-    """Return a password without the quotes, the byte order mark or the line end of a file.
+    """Strip quotes, a byte order mark or a line ending that a file has left in a password.
 
-    It is only the second one to try, because the stored password may have been read from the same file.
+    The result is only the second password to try, because the stored password may have been read from the
+    same file and include those characters.
     """
     return unwrap(given) if given[:1] in QUOTES else given.removeprefix(BOM).rstrip("\r\n")
 
 
 def _source(path: str) -> str | bytes:
-    """Return the path of a file, so that renewals are noticed, or the content of a pipe."""
+    """Return the path of a regular file, so that it can be reloaded later, or the content of a pipe."""
     try:
         with open(path, "rb") as file:
             return path if file.seekable() else file.read()

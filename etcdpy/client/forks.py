@@ -1,10 +1,10 @@
-"""Separates a child process from the clients of its parent after `fork()`.
+"""Detaches a child process from its parent's clients after `fork()`.
 
-The child inherits objects and sockets, but no threads. Each client therefore drops its connections, streams,
-watches and leases there, and opens new connections at its next call. What was dropped is never closed or
-freed, because grpcio would then write to sockets that the parent still uses.
+The child inherits objects and sockets, but no threads. In the child, each client therefore drops its
+connections, streams, watches and leases, and opens new connections on its next RPC. The dropped objects are
+never closed or freed, because grpcio would then write to sockets that the parent still uses.
 
-grpcio does not survive every fork. In such a child it would hang or crash, so `before_channel` raises.
+grpcio does not survive every fork. Where it would hang or crash in the child, `before_channel` raises.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ import grpc
 
 from etcdpy.client.errors import ForkError
 
-# Older versions hang or crash in the child if the parent has ever used `grpc.aio`, even with blocking calls.
+# Older grpcio versions hang or crash in the child, even in blocking RPCs, if the parent has ever used
+# `grpc.aio`.
 _AIO_FORK_VERSION_MIN: Final = (1, 86)
 _FALSE: Final = ("0", "false", "f", "no", "n")
 _ADVICE: Final = 'fork before the first call, or start the process with the "spawn" method'
@@ -31,7 +32,7 @@ class Resettable(Protocol):
     """An object with state that only the process that created it can use."""
 
     def after_fork(self) -> None:
-        """Drop that state without sending anything. Called in the child."""
+        """Drop the parent's state without sending anything. Called in the child."""
         ...
 
 
@@ -44,25 +45,25 @@ class _Process:
     has_used_aio: bool = False
     has_inherited_aio: bool = False
     refusal: str = ""
-    """Why grpcio cannot be used at all; empty if it can."""
+    """Why grpcio cannot be used in this process; empty if it can be used."""
 
 
 _process: Final = _Process()
 _objects: Final[WeakSet[Resettable]] = WeakSet()
 _locks: Final[WeakSet[Any]] = WeakSet()
 running_calls: Final[set[object]] = set()
-"""The streaming calls in progress, kept up to date by the transports."""
+"""The streaming RPCs in progress. The transports maintain this set."""
 connected_aio: Final[WeakSet[object]] = WeakSet()
 """The asyncio transports that have channels."""
 
 
 def register(resettable: Resettable) -> None:
-    """Have `after_fork` of this object called in every child."""
+    """Register an object whose `after_fork` is called in every child process."""
     _objects.add(resettable)
 
 
 def new_lock() -> threading.RLock:
-    """Return a reentrant lock that is free in a child, even if a thread of the parent held it."""
+    """Return a reentrant lock that is unlocked in a forked child, even if a parent thread held it."""
     lock = threading.RLock()
     _locks.add(lock)
     return lock
@@ -80,16 +81,16 @@ def before_channel(*, is_async: bool) -> None:
 
 
 def check_owner(pid: int) -> None:
-    """Raise ForkError unless this is the process that has started a call."""
+    """Raise ForkError unless the current process is `pid`, which started the RPC."""
     if pid != os.getpid():
         raise ForkError("the call belongs to the parent process")
 
 
 def cancel_call(call: Any, pid: int) -> None:
-    """Cancel a streaming call, if this is the process that has started it."""
+    """Cancel a streaming RPC, unless it was started by another process."""
     reset_if_forked()
     if pid == os.getpid():
-        # A tracing interceptor may return a generator. Closing it frees the call, which cancels it.
+        # A tracing interceptor may return a generator. Closing the generator frees the RPC, which cancels it.
         (call.cancel if hasattr(call, "cancel") else call.close)()
         running_calls.discard(call)
 
@@ -97,15 +98,16 @@ def cancel_call(call: Any, pid: int) -> None:
 def abandon(*objects: object) -> None:
     """Keep objects from ever being finalized, even when the interpreter exits."""
     for one in objects:
-        import ctypes  # only children need it
+        import ctypes  # only forked children need this import
 
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(one))
 
 
 def reset_if_forked() -> None:
-    """Reset all clients if this is a new child.
+    """Reset all clients if this process has just been forked.
 
-    `os.fork` calls this. Clients call it too, because servers such as uWSGI fork without Python's hooks.
+    `os.fork` calls this function. Clients also call it, because servers such as uWSGI fork without running
+    Python's hooks.
     """
     if _process.pid == os.getpid():
         return
@@ -122,7 +124,7 @@ def reset_if_forked() -> None:
 
 
 def _find_refusal() -> str:
-    """Return why grpcio has not survived the fork; empty if it has."""
+    """Return why grpcio is unusable after the fork, or an empty string if it is usable."""
     if not _process.has_used_grpc:
         return ""
     if os.environ.get("GRPC_ENABLE_FORK_SUPPORT", "").lower() in _FALSE:
@@ -134,7 +136,7 @@ def _find_refusal() -> str:
 
 
 def _warn_before_fork() -> None:
-    """Warn if grpcio's epoll threads can abort the child, which happens before any code of ours runs."""
+    """Warn in the parent if grpcio's epoll threads can abort the child before any of our code runs."""
     if not connected_aio or os.environ.get("GRPC_POLL_STRATEGY") == "poll":
         return
     text = (
@@ -143,7 +145,7 @@ def _warn_before_fork() -> None:
     )
     try:
         warnings.warn(text, RuntimeWarning, stacklevel=2)
-    except RuntimeWarning:  # a filter has turned it into an error, which a fork handler cannot raise
+    except RuntimeWarning:  # a warnings filter raised it as an error, but a fork handler must not raise
         logging.getLogger("etcdpy.client").warning(text)
 
 

@@ -1,6 +1,6 @@
-"""Keys and key ranges: a prefix, an interval, or everything from a key on.
+"""Keys and key ranges: a prefix, an interval, or all keys from a start key.
 
-Keys are bytes; text stands for its UTF-8 bytes.
+Keys are bytes; strings are encoded as UTF-8.
 """
 
 from __future__ import annotations
@@ -10,14 +10,14 @@ from typing import Final
 
 Key = str | bytes
 
-# etcd's range end for all keys from the start on.
+# The `range_end` with which etcd selects all keys from the start key onward.
 _TO_THE_END: Final = b"\0"
 _BYTES_LIKE: Final = (bytes, bytearray, memoryview)
 
 
 @dataclass(frozen=True, slots=True)
 class KeyRange:
-    """The keys from `start` to `end`, without `end`. One zero byte as `end` means no upper limit.
+    """The keys from `start` (inclusive) to `end` (exclusive). A single zero byte as `end` means no limit.
 
     Created by `prefix`, `between` and `from_key`.
     """
@@ -42,7 +42,7 @@ def prefix(start: Key) -> KeyRange:
 
 
 def between(start: Key, end: Key) -> KeyRange:
-    """Return the range of the keys from `start` to `end`, without `end`."""
+    """Return the range of keys from `start` (inclusive) to `end` (exclusive)."""
     return KeyRange(as_bytes(start), as_bytes(end))
 
 

@@ -46,15 +46,15 @@ class KvCalls(Calls):
 
         Args:
             value: None keeps the current value.
-            lease: the lease to attach the key to, as an id or as a `Lease`; 0 for none, None keeps the
-                current one.
+            lease: the lease to attach the key to, as an id or as a `Lease`. 0 means no lease, and None keeps
+                the current one.
             prev_kv: return the previous key-value pair.
-            ttl: delete the key after this many seconds. This grants a lease for the one key, which is a
-                second write; keys that can expire together should share a lease.
+            ttl: delete the key after this many seconds. This grants a new lease, which costs an extra write;
+                keys that can expire together should share a lease.
 
         Raises:
             LeaseNotFound: the lease does not exist.
-            InvalidArgument: the value or the lease is to be kept, but the key does not exist.
+            InvalidArgument: `value` or `lease` is None, but the key does not exist.
         """
         operation = op.put(key, value, lease=lease, prev_kv=prev_kv)
         if ttl is None:
@@ -63,7 +63,7 @@ class KvCalls(Calls):
             raise ValueError("`ttl` grants a new lease; pass either `ttl` or `lease`")
         grant = pb.LeaseGrantRequest(TTL=checked_ttl(ttl, is_positive=True))
         deadline = self._caller.deadline(self._timeout)
-        # A grant may be repeated, because a lease without keys expires unnoticed.
+        # The grant is safe to retry, because a duplicate lease has no keys and expires harmlessly.
         granted = operation.request.lease = (await self._send(rpcs.LEASE_GRANT, grant, repeatable=True)).ID
 
         def left() -> float | None:
@@ -72,7 +72,7 @@ class KvCalls(Calls):
         try:
             return operation.parse(await self._send(rpcs.PUT, operation.request, timeout=left()))
         except EtcdError as error:
-            # Otherwise each refused put would leave a lease behind for the whole TTL.
+            # Revoke the lease, or each rejected put would leave one behind for the whole TTL.
             if not error.maybe_applied and not is_stream_interrupted(error):
                 with contextlib.suppress(EtcdError):
                     await self._send(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=granted), timeout=left())
@@ -88,18 +88,18 @@ class KvCalls(Calls):
         serializable: bool = False,
         keys_only: bool = False,
     ) -> AsyncIterator[KeyValue]:
-        """Iterate over a range in key order, as it was at one revision.
+        """Iterate over a range in key order, at a single revision.
 
-        Each page of `page_size` keys is a separate call that can move to another endpoint, so that reading
-        millions of keys survives the failure of a member.
+        Each page of `page_size` keys is a separate request that can fail over to another endpoint, so that
+        reading millions of keys survives the failure of a member.
 
         Args:
             revision, serializable, keys_only: as for `get`.
 
         Raises:
-            CompactedError: the revision was compacted before the end.
+            CompactedError: the revision was compacted during the iteration.
         """
-        bounds(keys)  # wrong arguments fail here, not in the loop that reads the result
+        bounds(keys)  # validate now, instead of when the caller starts iterating
         if page_size and page_size < 0:
             raise ValueError(f"`page_size` is a number of keys, not {page_size}")
         return self._pages(
@@ -110,10 +110,10 @@ class KvCalls(Calls):
     def stream(
         self, keys: Keys, *, revision: int = 0, serializable: bool = False, keys_only: bool = False
     ) -> AsyncIterator[KeyValue]:
-        """Iterate over a range in key order, as it was at one revision, with one streamed response.
+        """Iterate over a range in key order, at a single revision, with one streaming RPC.
 
-        It has no timeout, and it does not move to another endpoint after its first key. Only etcd 3.7 and
-        etcdpy have this call. With other servers, this is the same as `pages`.
+        The RPC has no timeout, and does not fail over once the first key has arrived. Only etcd 3.7 and
+        etcdpy implement it. With other servers, this method falls back to `pages`.
 
         Args:
             revision, serializable, keys_only: as for `get`.

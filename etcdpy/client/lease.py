@@ -1,4 +1,4 @@
-"""Leases that are renewed in the background, and the other calls of the Lease service."""
+"""Leases that are renewed in the background, and the other RPCs of the Lease service."""
 
 from __future__ import annotations
 
@@ -22,10 +22,11 @@ if TYPE_CHECKING:
     from types import TracebackType
     from typing import Self
 
-# A receipt outlives its write by at least 90 s, which is more than the attempts at five members take.
+# A receipt key records that a write was applied. It outlives the write by at least 90 s, which is longer than
+# retries at five members take.
 RECEIPT_TTL_S: Final = 120
 RECEIPT_USE_S: Final = 30
-# A server deletes all keys of an expired lease in one transaction.
+# Limited, because a server deletes all keys of an expired lease in one transaction.
 RECEIPTS_PER_LEASE: Final = 1000
 
 
@@ -40,10 +41,10 @@ class TimeToLive:
 
 
 class BaseLease:
-    """Common part of `Lease` and `AsyncLease`: a lease that is renewed in the background.
+    """Base class of `Lease` and `AsyncLease`: a lease that is renewed in the background.
 
     Attributes:
-        id: the lease can also be passed itself: `put(..., lease=lease)`.
+        id: the lease's id. Methods that take an id also accept this object, as in `put(..., lease=lease)`.
     """
 
     def __init__(self, client: LeaseCalls, stream: LeaseStream, handle: LeaseHandle) -> None:
@@ -70,20 +71,21 @@ class BaseLease:
     def is_lost(self) -> bool:
         """Whether the lease was not renewed in time, or was revoked other than through this object.
 
-        Its keys are deleted then, or will be. In a child process, the leases of the parent are lost.
+        The keys of a lost lease have been deleted, or will be. In a forked child, the parent's leases are
+        lost.
         """
         return self._stream.find_loss(self._handle) is not None
 
     def check(self) -> None:
-        """Raise the reason if the lease is lost."""
+        """If the lease is lost, raise the error that caused the loss."""
         if (error := self._stream.find_loss(self._handle)) is not None:
             raise error
 
     def on_lost(self, callback: Callable[[], object]) -> None:
-        """Register a callback for the loss of the lease; if it is lost already, call it immediately.
+        """Register a callback for the loss of the lease. If it is already lost, call it immediately.
 
-        With `Client`, each callback runs in a thread of its own. With `AsyncClient` it runs on the event loop
-        and must not block. Its exceptions are logged. It is not called after `release` or `revoke`.
+        With `Client`, each callback runs in its own thread. With `AsyncClient` it runs on the event loop and
+        must not block. Its exceptions are logged. It is not called after `release` or `revoke`.
         """
         with self._stream.lock:
             if not self.is_lost:
@@ -93,7 +95,7 @@ class BaseLease:
 
     @sync_or_async
     async def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait until the renewals end, at most `timeout` seconds. Return whether a loss has ended them."""
+        """Wait at most `timeout` seconds until renewals stop. Return True if the lease was lost."""
         handle, timeout = self._handle, checked_timeout(timeout)
         end = math.inf if timeout is None else lease_stream.clock() + timeout
         while handle.is_renewed and self.is_held and (now := lease_stream.clock()) < end:
@@ -107,7 +109,7 @@ class BaseLease:
 
     @sync_or_async
     async def time_to_live(self, *, keys: bool = False) -> TimeToLive:
-        """Return the remaining time. Raises LeaseNotFound."""
+        """Return the lease's remaining time to live. Raises LeaseNotFound."""
         return await self._client._time_to_live(self.id, keys=keys)
 
     @sync_or_async
@@ -124,7 +126,8 @@ class BaseLease:
         self._handle.is_given_up = True
         self._stream.remove(self._handle)
         error = self._stream.find_loss(self._handle)
-        # The server may still have a lease that was released, or whose renewals asyncio cancelled on exit.
+        # The server may still have the lease if it was released, or if asyncio cancelled its renewals at
+        # exit.
         may_exist = error is None or self._handle.is_released or isinstance(error, Cancelled)
         if isinstance(error, ForkError) or not may_exist:
             return
@@ -160,7 +163,7 @@ class AsyncLease(BaseLease, AsyncMixin):
 
 
 class LeaseCalls(Calls):
-    """The Lease service. `lease` is the usual method; the others map to single calls of the service."""
+    """The Lease service. Most programs need only `lease`; the other methods map to single RPCs."""
 
     _lease_stream: LeaseStream
 
@@ -169,7 +172,7 @@ class LeaseCalls(Calls):
         """Grant a lease and renew it in the background until it is released, revoked or lost.
 
         Args:
-            ttl: seconds that it lives without a renewal; the server may grant more.
+            ttl: seconds that the lease lives without a renewal; the server may grant more.
             id: the id of the new lease; 0 lets the server choose.
 
         Raises:
@@ -181,13 +184,14 @@ class LeaseCalls(Calls):
         granted_at = lease_stream.clock()
         response = await self._grant(ttl, id, repeatable=repeatable)
         if lease_stream.clock() - granted_at > response.TTL / RENEWALS_PER_TTL:
-            # The call has waited for the cluster, so little of the TTL would be left by our rule.
+            # The grant was slow, and the client counts the TTL from when it was sent. Renew now to get a full
+            # TTL.
             granted_at = lease_stream.clock()
             response.TTL = await self._keep_alive_once(response.ID)
         return self._start_renewing(response.ID, response.TTL, granted_at)
 
     async def _receipt_lease(self) -> int:
-        """Return the id of a lease for one key that must expire, but not within the next 90 seconds."""
+        """Return the id of a lease for one receipt key. The lease expires, but not within 90 seconds."""
         receipts, now = self._lease_stream.receipts, lease_stream.clock()
         receipts.uses += 1
         if now >= receipts.usable_until or receipts.uses % RECEIPTS_PER_LEASE == 0:
@@ -198,7 +202,8 @@ class LeaseCalls(Calls):
     async def _grant(self, ttl: int, id: int, *, repeatable: bool = False) -> pb.LeaseGrantResponse:
         request = pb.LeaseGrantRequest(TTL=checked_ttl(ttl), ID=id)
         response = await self._send(rpcs.LEASE_GRANT, request, repeatable=repeatable)
-        self._lease_stream.mark_gone(response.ID)  # an earlier lease with this id has ended, with its keys
+        # Any earlier lease with this id is gone, and so are its keys
+        self._lease_stream.mark_gone(response.ID)
         return response
 
     @sync_or_async_resource(Lease, AsyncLease)
@@ -219,7 +224,8 @@ class LeaseCalls(Calls):
         await self._revoke(lease_id(lease))
 
     async def _revoke(self, lease: int, *, repeatable: bool = False) -> None:
-        # Another client can have our lock before the response arrives, so the lease counts as lost first.
+        # Mark the lease as lost first, because another client can acquire our lock before the response
+        # arrives.
         self._lease_stream.mark_gone(lease)
         await self._send(
             rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease), repeatable=repeatable, writes=True

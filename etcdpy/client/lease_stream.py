@@ -1,12 +1,13 @@
 """Keeps the client's leases alive over one stream, and decides whether a lease is held.
 
-The rule, which locks and elections inherit: a lease is held until its TTL has passed on `clock`, counted from
-the moment at which the last confirmed renewal was *sent*. The server cannot have started to count earlier, so
-a client never believes in a lease that the cluster has expired. The lease is lost earlier if the server says
-that it does not exist, and it is never held in a child process. A lost lease stays lost.
+The rule, which also applies to locks and elections: a lease is held until its TTL has passed on `clock`,
+counted from the moment at which the last confirmed renewal was *sent*. The server cannot have started
+counting earlier, so a client never treats a lease as held after the cluster has expired it. A lease is lost
+earlier if the server reports that it does not exist, and it is never held in a forked child. A lost lease
+stays lost.
 
-`LeaseStream.find_loss` applies the rule whenever it is called. It does not depend on the background
-coroutines, which only renew leases and wake those who wait.
+`LeaseStream.find_loss` evaluates the rule on every call. It does not depend on the background coroutines,
+which only renew leases and wake waiters.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
     from etcdpy.client.waiting_line import Claim, LineEntry
 
 RENEWALS_PER_TTL: Final = 3
-# Timers stand still while the machine is suspended, so waits for a time on `clock` are at most this long.
+# Maximum length of one wait for a time on `clock`, because timers stop while the machine is suspended.
 WAIT_S_MAX: Final = 1.0
 # The server answers the renewal of an expired lease with this TTL or less.
 _TTL_GONE: Final = 0
@@ -57,11 +58,12 @@ class LeaseState:
     pid: int = field(default_factory=os.getpid)
     handles: list[LeaseHandle] = field(default_factory=list)
     is_gone: bool = False
-    """Whether the server does not have the lease, or is about to revoke it."""
+    """Whether the lease no longer exists on the server, or is about to be revoked."""
 
     def confirm(self, sent_at: float, ttl_s: int) -> None:
         """Record that the server has granted or renewed the lease by a request sent at `sent_at`."""
-        # Times that were computed from a longer TTL do not hold. Other threads read them without the lock.
+        # If the TTL has shrunk, discard the times computed from the old TTL. Assign each attribute only once,
+        # because other threads read them without the lock.
         deadline, next_renewal = (0.0, 0.0) if ttl_s < self.ttl_s else (self.deadline, self.next_renewal)
         self.deadline = max(deadline, sent_at + ttl_s)
         self.next_renewal = max(next_renewal, sent_at + ttl_s / RENEWALS_PER_TTL)
@@ -70,28 +72,28 @@ class LeaseState:
 
 @dataclass(slots=True, eq=False)
 class LeaseHandle:
-    """What one `Lease` object knows of its lease. Several objects can keep the same lease alive."""
+    """The state of one `Lease` object. Several objects can keep the same lease alive."""
 
     lease: LeaseState
     changed: Condition
     is_renewed: bool = True
     is_released: bool = False
-    """Whether its user has stopped the renewals."""
+    """Whether the user has stopped the renewals through this handle."""
     is_given_up: bool = False
-    """Whether its user has begun to revoke the lease through this handle."""
+    """Whether the user has started to revoke the lease through this handle."""
     is_revoked: bool = False
-    """Whether its user has revoked the lease through this handle, which is no loss."""
+    """Whether the user has revoked the lease through this handle, which does not count as a loss."""
     loss_error: EtcdError | None = None
-    """Read it through `LeaseStream.find_loss`."""
+    """Why the lease was lost. Read it through `LeaseStream.find_loss`."""
     on_lost: list[Callable[[], object]] = field(default_factory=list)
-    """The user's callbacks."""
+    """The user's callbacks for the loss of the lease."""
     on_end: list[Callable[[], None]] = field(default_factory=list)
     """The client's own callbacks, called with the lock held when the renewals end for any reason."""
 
 
 @dataclass(slots=True)
 class ReceiptLease:
-    """The lease of the keys that record recent writes, so that these can be repeated. It is not renewed."""
+    """The lease for receipt keys, which make recent writes safe to retry. It is never renewed."""
 
     id: int = 0
     usable_until: float = 0.0
@@ -100,13 +102,13 @@ class ReceiptLease:
 
 @dataclass(slots=True)
 class LateWrites:
-    """The writes of one lock's or election's key that have had no response."""
+    """Tracks writes of a lock or election key that got no response, and may still be applied."""
 
     until: float = 0.0
-    """When the client stops looking for their effect, on the monotonic clock."""
+    """The time on the monotonic clock at which the client stops watching for these writes."""
     values: set[bytes] = field(default_factory=set)
     claimed_revision: int = 0
-    """The creation revision of the key when it was last used. Its holder need not keep the `Lock` object."""
+    """The key's creation revision in the last claim, whose holder may have dropped the `Lock` object."""
 
 
 class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]):
@@ -116,17 +118,17 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         super().__init__(caller, rpcs.LEASE_KEEP_ALIVE, "lease")
         self._leases: dict[int, LeaseState] = {}
         self._released: WeakValueDictionary[int, LeaseState] = WeakValueDictionary()
-        """Leases that are not renewed any more. They are held for the rest of their TTL."""
+        """Released leases, which are no longer renewed but are held for the rest of their TTL."""
         self.claims: WeakValueDictionary[tuple[int, bytes], object] = WeakValueDictionary()
-        """By lease id and prefix, the users of lock and election keys."""
+        """The claim that uses each lock or election key, by lease id and prefix."""
         self.late_writes: dict[tuple[int, bytes], LateWrites] = {}
-        """By lease id and prefix, the writes of such keys that a member may still apply."""
+        """Writes of lock and election keys that a member may still apply, by lease id and prefix."""
         self.waiting: dict[Claim, LineEntry] = {}
-        """The claims that are not owners, until their keys are removed."""
+        """The claims that have not become owners and whose keys have not been removed yet."""
         self.is_closing = False
         self.receipts = ReceiptLease()
         self._sent_at: dict[int, deque[float]] = {}
-        """By lease id, the send times of the renewals on this stream that have no response yet."""
+        """The send times of the unanswered renewals on this stream, by lease id."""
         self._last_response_at = 0.0
         self._is_timer_running = False
         self._changed = caller.transport.new_condition(self.lock)
@@ -163,7 +165,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         return self._leases.get(lease_id)
 
     def find_loss(self, handle: LeaseHandle) -> EtcdError | None:
-        """Return why the lease is lost, None if it is not. Takes no lock, so any thread may call it."""
+        """Return why the lease is lost, or None if it is not. Takes no lock; safe from any thread."""
         if handle.loss_error is None:
             lease = handle.lease
             if lease.pid != os.getpid():
@@ -177,7 +179,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         return handle.loss_error
 
     def is_held(self, handle: LeaseHandle) -> bool:
-        """Return whether the lease is neither lost nor given up by its user. Any thread may call it."""
+        """Return whether the lease is neither lost nor being revoked. Safe from any thread."""
         return self.find_loss(handle) is None and not handle.is_given_up
 
     def expire_if_due(self, lease_id: int) -> None:
@@ -188,7 +190,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
                 self._mark_lost(lease, error)
 
     def mark_gone(self, lease_id: int) -> None:
-        """Record that the server does not have the lease, or is about to revoke it."""
+        """Record that the lease no longer exists on the server, or is about to be revoked."""
         with self.lock:
             if (lease := self._leases.get(lease_id) or self._released.pop(lease_id, None)) is not None:
                 lease.is_gone = True
@@ -216,7 +218,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         return bool(self._leases)
 
     def on_open(self) -> None:
-        # Renewing again is harmless: a second or late renewal can only make the server keep a lease longer.
+        # Renewing again is harmless: a duplicate or late renewal can only extend the lease.
         self._sent_at.clear()
         now = clock()
         for lease in self._leases.values():
@@ -233,7 +235,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         sent_at = times.popleft()
         if not times:
             del self._sent_at[response.ID]
-        self.expire_if_due(response.ID)  # a late response must not revive it
+        self.expire_if_due(response.ID)  # a late response must not revive an expired lease
         if response.TTL <= _TTL_GONE:
             self.mark_gone(response.ID)
         elif (lease := self._leases.get(response.ID)) is not None:
@@ -266,7 +268,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
             raise
 
     def _renew_due_leases(self) -> float | None:
-        """Return the seconds until the next renewal or expiry, None if no lease is left."""
+        """Renew due leases. Return the seconds until the next renewal or expiry; None without leases."""
         with self.lock:
             self._is_timer_woken = False
             now = clock()
@@ -286,7 +288,8 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
     def _leave_silent_member(self, lease: LeaseState, now: float) -> None:
         """Move to the next endpoint if nothing has arrived since the previous renewal was sent.
 
-        A third of the TTL is left then. Pings would reveal a frozen member too late for short leases.
+        A third of the TTL remains at that point. Keepalive pings would detect a frozen member too late for
+        short leases.
         """
         times = self._sent_at.get(lease.id)
         if times is None or len(self.caller.endpoints) == 1:
@@ -301,7 +304,7 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
             self.send(pb.LeaseKeepAliveRequest(ID=lease.id))
 
     def _wake_timer(self) -> None:
-        """Let the timer compute its next wait again."""
+        """Wake the timer, so that it recomputes its next wait."""
         self._is_timer_woken = True
         self._changed.notify()
 

@@ -13,19 +13,19 @@ if TYPE_CHECKING:
 
 
 class BaseLock(QueueEntry):
-    """Common part of `Lock` and `AsyncLock`. A lock is held by one client, not by one thread or task.
+    """Base class of `Lock` and `AsyncLock`. A lock is held by a client, not by a thread or task.
 
-    A lock is held only while its lease is held; otherwise `check` raises an error. A write that must not
-    happen after the loss needs `condition` among the conditions of its transaction.
+    A lock is held only while its lease is held; otherwise `check` raises an error. To prevent a write after
+    the lock is lost, add `condition` to the write's transaction.
     """
 
     @sync_or_async
     async def acquire(self, timeout: float | None = None) -> bool:
-        """Wait until this client holds the lock. Return False if it does not within `timeout` seconds.
+        """Acquire the lock. Return False if it does not become available within `timeout` seconds.
 
         Raises:
             LeaseNotFound, DeadlineExceeded: the lease was lost while waiting.
-            NotHeld: this object, or its lease, holds or awaits the lock already.
+            NotHeld: this object, or its lease, already holds the lock or is waiting for it.
         """
         return await self._acquire(b"", timeout)
 

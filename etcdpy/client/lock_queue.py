@@ -1,6 +1,6 @@
-"""The keys of locks and elections in the waiting line: the name, a slash, and the id of the lease.
+"""The waiting-line keys of locks and elections: the name, a slash, and the lease id.
 
-etcd's Go recipes, its Lock and Election services and `etcdctl lock` and `elect` use the same keys, so all of
+etcd's Go recipes, its Lock and Election services, and `etcdctl lock` and `elect` use the same keys, so all of
 them exclude each other.
 """
 
@@ -20,21 +20,21 @@ if TYPE_CHECKING:
     from etcdpy.client.lease import AsyncLease, Lease
     from etcdpy.client.results import KeyValue
 
-# How long after a write without a response we watch for its effect.
+# How long the client watches for the effect of a write that got no response.
 LATE_WRITE_S_MAX: Final = 3600.0
 LATE_WRITE_CHECK_S: Final = 5.0
 
 
 class QueueEntry(LineEntry):
-    """An entry whose key is named after its lease, so that a lease can have only one entry in the line."""
+    """A line entry whose key is named after its lease, so each lease has at most one entry per line."""
 
     def __init__(self, client: LineCalls, name: Key, ttl: int, lease: Lease | AsyncLease | None) -> None:
         super().__init__(client, as_bytes(name), as_bytes(name) + b"/", ttl, lease)
 
     async def _prepare(self, claim: Claim) -> bool:
-        """Ensure that no other claim uses the same key, since both would count as the owner.
+        """Ensure that no other claim uses the same key, because both would count as the owner.
 
-        Return False if an earlier claim is still being removed at the deadline.
+        Return False if the deadline passes while an earlier claim is still being removed.
         """
         lease = self._given_lease
         while lease is not None:
@@ -42,7 +42,8 @@ class QueueEntry(LineEntry):
             if (other := self._reserve_key(claim)) is claim:
                 break
             if other.lease is not None and not other.lease.is_held:
-                # The lease was taken up again. A later release of the old claim would delete our key.
+                # The same lease was resumed through a new object. Withdraw the old claim now, because
+                # releasing it later would delete our key.
                 await self._withdraw(other)
             if not other.is_withdrawn:
                 raise NotHeld(f"{self._name!r} is held or requested already with lease {lease.id:x}")
@@ -51,11 +52,11 @@ class QueueEntry(LineEntry):
         return True
 
     def _name_in_client(self, lease: Lease | AsyncLease) -> tuple[int, bytes]:
-        """Return what identifies the key in all namespaces of the client, which share their leases."""
+        """Return an id for the key that is unique across the client's namespaces, which share leases."""
         return lease.id, self._client._caller.cluster_key(self._prefix)
 
     def _reserve_key(self, claim: Claim) -> Claim:
-        """Let the claim use the key of its lease, unless another does. Return the claim that uses it."""
+        """Reserve the lease's key for this claim if it is free. Return the claim that has the key."""
         assert claim.lease is not None
         stream, name = claim.lease._stream, self._name_in_client(claim.lease)
         with stream.lock:
@@ -75,7 +76,7 @@ class QueueEntry(LineEntry):
                 self._record_write(claim, value)
 
     def _record_write(self, claim: Claim, value: bytes) -> None:
-        """Tell `_undo_late_writes` of a write, and start it for the first one that has had no response."""
+        """Record a write of the key. Start `_undo_late_writes` for the first one that got no response."""
         assert claim.lease is not None
         stream, name = claim.lease._stream, self._name_in_client(claim.lease)
         with stream.lock:
@@ -92,8 +93,8 @@ class QueueEntry(LineEntry):
     async def _undo_late_writes(self, key: bytes, writes: LateWrites) -> None:
         """Delete the key whenever it exists without a claim.
 
-        A member that was frozen can apply a write after its claim has ended. The key would block the line for
-        as long as its lease is renewed.
+        A frozen member can apply a write after the claim has ended. The key would then block the line for as
+        long as its lease is renewed.
         """
         lease, guard = self._given_lease, self._new_claim(None)
         assert lease is not None
@@ -109,12 +110,12 @@ class QueueEntry(LineEntry):
                 found = await self._read(guard, op.get(key))
                 if found.kv is None or await self._undo_if_late(found.kv, writes):
                     await self._wait_for_event(guard, key, found.header.revision + 1, lambda _: True)
-        except EtcdError:  # the lease or the client has ended
+        except EtcdError:  # the lease is lost or the client is closed
             with stream.lock:
                 del stream.late_writes[name]
 
     async def _undo_if_late(self, found: KeyValue, writes: LateWrites) -> bool:
-        """Delete the key if a late write has created it. Return False if that is not known yet."""
+        """Delete the key if a late write created it. Return False if that cannot be decided yet."""
         late = self._new_claim(None)
         late.key, late.revision, late.is_withdrawn = found.key, found.create_revision, True
         assert late.lease is not None
@@ -135,7 +136,7 @@ class QueueEntry(LineEntry):
             if found is None:
                 return
             revision = found.create_revision
-        # The condition makes this repeatable: the key of a later claim has another creation revision.
+        # The condition makes retries safe: the key of a later claim has a different creation revision.
         txn = op.txn(compare.create_revision(claim.key, "==", revision), op.delete(claim.key))
         await self._client._send(rpcs.TXN, txn.request, repeatable=True, writes=True)
 

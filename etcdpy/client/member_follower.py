@@ -52,7 +52,7 @@ class MemberFollower:
 
     async def _update(self) -> None:
         caller = self._caller
-        # Without a timeout, a member that has stopped would end the updates.
+        # Always use a timeout, or a frozen member would block the updates forever.
         timeout = caller.settings.timeout or self._interval_s + caller.settings.dial_timeout
         response = await caller.call(
             rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True), timeout=timeout
@@ -76,7 +76,7 @@ class MemberFollower:
                 caller.transport.retire(endpoint)
 
     def _parse_if_usable(self, url: str) -> Endpoint | None:
-        """Return the endpoint of a URL, unless it drops TLS or leads from a remote cluster to this host."""
+        """Parse a URL. Return None if it is invalid, drops TLS, or is localhost for a remote cluster."""
         try:
             endpoint = Endpoint.parse(url)
         except BadEndpoint:
@@ -104,7 +104,7 @@ class MemberFollower:
 
 
 def _is_local(endpoint: Endpoint) -> bool:
-    """Return whether an endpoint means the machine of the program that uses it."""
+    """Return whether an endpoint refers to the local machine."""
     try:
         address = ipaddress.ip_address(endpoint.host)
     except ValueError:

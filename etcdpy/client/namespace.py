@@ -1,6 +1,7 @@
-"""Namespaces: a prefix that is added to the keys in requests and removed from those in responses.
+"""Namespaces: a prefix that is added to the keys in requests and removed from the keys in responses.
 
-It works on protobuf messages, so it covers every call and every recipe of a client, and the gRPC proxy.
+The translation works on protobuf messages, so it covers every RPC and recipe of a client. The gRPC proxy also
+uses it.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ Request = TypeVar("Request", bound="Message")
 
 _FIRST_KEY: Final = b"\0"
 _TO_THE_END: Final = b"\0"
-# Messages with a key and the end of a range. Permissions also have these fields, but belong to the cluster.
+# Messages with `key` and `range_end`. Permissions also have these fields, but are never translated.
 _RANGES: Final = (pb.RangeRequest, pb.DeleteRangeRequest, pb.Compare)
 _KEYS: Final = (pb.PutRequest, kv.KeyValue, lock.LockResponse, lock.UnlockRequest, election.LeaderKey)
 _NAMES: Final = (lock.LockRequest, election.CampaignRequest, election.LeaderRequest, election.LeaderKey)
@@ -58,17 +59,17 @@ class Namespace:
         for message in _walk(request):
             if isinstance(message, _NAMES):
                 message.name = self.prefix + message.name
-            # A missing key stays missing, so that the cluster refuses the request.
+            # Leave an empty key empty, so that the cluster rejects the request.
             if isinstance(message, _KEYS) and message.key:
                 message.key = self.prefix + message.key
             if isinstance(message, _RANGES) and message.key:
                 message.key, message.range_end = self.enter_range(message.key, message.range_end)
-            if isinstance(message, pb.WatchCreateRequest):  # here a missing key means the first key
+            if isinstance(message, pb.WatchCreateRequest):  # in a watch, an empty key means the lowest key
                 key = message.key or _FIRST_KEY
                 message.key, message.range_end = self.enter_range(key, message.range_end)
 
     def enter_range(self, key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
-        """Return the range of the cluster's keys for a range of the client's keys."""
+        """Translate a range of the client's keys to the corresponding range of the cluster's keys."""
         if range_end == _TO_THE_END and self.prefix:
             range_end = keys_with_prefix(self.prefix).end
         elif range_end:
@@ -87,7 +88,8 @@ class Namespace:
             if isinstance(message, _KEYS):
                 message.key = self.strip(message.key)
             if isinstance(message, pb.LeaseTimeToLiveResponse):
-                # A lease may also have keys of others. The prefix itself would become the empty key.
+                # Drop the lease's keys outside the namespace, and the prefix itself, which would become the
+                # empty key.
                 ours = (self.strip(key) for key in message.keys if key.startswith(self.prefix))
                 message.keys[:] = [key for key in ours if key]
 
@@ -111,7 +113,7 @@ class Namespace:
 
 
 def _walk(message: Message) -> Iterator[Message]:
-    """Yield a message and all messages in it, except the pairs of a range, which can be very many."""
+    """Yield a message and its nested messages. Skip the contents of a Range response, which can be huge."""
     yield message
     if isinstance(message, pb.RangeResponse):
         return

@@ -41,16 +41,17 @@ _SORT_TARGETS: Final[dict[SortBy, pb.RangeRequest.SortTarget]] = {
     "mod": pb.RangeRequest.MOD,
     "value": pb.RangeRequest.VALUE,
 }
-# These would be taken for lists of operations. An empty result, as of `client.get`, would even be accepted.
+# Iterable types that could be mistaken for a list of operations. An empty result of `client.get` would even
+# be accepted silently.
 _ITERABLE_MISTAKES: Final = (str, bytes, GetResult, TxnResult)
 
 
 @dataclass(frozen=True, slots=True)
 class Operation(Generic[T]):
-    """A request that was not sent yet, and the function that parses its response.
+    """An unsent request, and the function that parses its response.
 
     Attributes:
-        writes: whether it can change something; then it is not repeated if it may have taken effect.
+        writes: whether the request can change state. A write is not retried if it may have taken effect.
     """
 
     rpc: rpcs.UnaryRpc[Any, Any]
@@ -84,11 +85,11 @@ def get(
 
     Args:
         keys: a key, or the result of `prefix`, `between` or `from_key`.
-        limit: the highest number of keys to return; 0 for all.
-        revision: read the keys as they were at this revision; 0 for now.
-        sort_by: by default, keys are sorted by key.
+        limit: the maximum number of keys to return; 0 for all.
+        revision: read the keys as they were at this revision; 0 for the current revision.
+        sort_by: the field to sort by. The default is the key.
         descending: sort in descending order.
-        serializable: read the contacted member's state, which may be old, instead of the cluster's.
+        serializable: read the contacted member's local state, which may be stale.
         keys_only: return no values.
         count_only: return only the number of keys.
         min_mod_revision, max_mod_revision: only keys last written between these revisions.
@@ -101,7 +102,7 @@ def get(
     key, range_end = bounds(keys)
     if sort_by and sort_by not in _SORT_TARGETS:
         raise ValueError(f"`sort_by` is one of {', '.join(_SORT_TARGETS)}, not {sort_by!r}")
-    # Each field takes time, also with its default value, so the rare ones are set only if they are used.
+    # Setting a field costs CPU time even for its default value, so set the rare ones only when they are used.
     request = pb.RangeRequest(key=key, range_end=range_end)
     if limit or revision or serializable or keys_only or count_only:
         request.MergeFrom(
@@ -139,13 +140,13 @@ def put(
 
     Args:
         value: None keeps the current value.
-        lease: the lease to attach the key to, as an id or as a `Lease`; 0 for none, None keeps the current
-            one.
+        lease: the lease to attach the key to, as an id or as a `Lease`. 0 means no lease, and None keeps the
+            current one.
         prev_kv: return the previous key-value pair.
 
     Raises:
         LeaseNotFound: the lease does not exist.
-        InvalidArgument: the value or the lease is to be kept, but the key does not exist.
+        InvalidArgument: `value` or `lease` is None, but the key does not exist.
     """
     request = pb.PutRequest(
         key=as_bytes(key),
@@ -199,7 +200,7 @@ def compact(revision: int, *, physical: bool = False) -> Operation[Header]:
 
 
 class SupportsLease(Protocol):
-    """Anything with the id of a lease."""
+    """Any object whose `id` is a lease id."""
 
     @property
     def id(self) -> int:
@@ -210,13 +211,13 @@ class SupportsLease(Protocol):
 def lease_id(lease: SupportsLease | int) -> int:
     """Return the id of a lease that was given as an id or as an object."""
     found = getattr(lease, "id", lease)
-    if not isinstance(found, (int, SupportsIndex)):  # the protocol alone is slow
+    if not isinstance(found, (int, SupportsIndex)):  # `int` first: protocol checks are slow
         raise TypeError(f"a lease is a `Lease` or its id as an int, not {lease!r}")
     return int(found)
 
 
 def _as_list(given: object, kind: type[T], expected: str) -> list[T]:
-    """Return one part of a transaction, or several, as a list. Raises TypeError for parts of another kind."""
+    """Normalize one or several conditions or operations to a list. Raises TypeError for other types."""
     parts: list[Any] = (
         list(given) if isinstance(given, Iterable) and not isinstance(given, _ITERABLE_MISTAKES) else [given]
     )

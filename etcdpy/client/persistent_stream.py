@@ -1,7 +1,7 @@
-"""Base class of the streams for watches and lease renewals: reopens the stream whenever it breaks.
+"""Base class of the streams for watches and lease renewals, which are reopened whenever they break.
 
-A broken stream is reopened at another endpoint if necessary. Subclasses define which requests a new stream
-needs and what a response means.
+A broken stream is reopened at another endpoint if necessary. Subclasses send the initial requests of each new
+stream and handle the responses.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ Response = TypeVar("Response", bound="Message")
 
 
 class PersistentStream(ABC, Generic[Request, Response]):
-    """Keeps one stream open while `is_needed`. All hooks are called with `lock` held.
+    """Keeps one stream open while `is_needed` returns True. All hooks are called with `lock` held.
 
     Args:
         caller: supplies the endpoint and the token.
         rpc: the RPC to open.
-        name: names the background thread or task.
+        name: the name of the background thread or task.
     """
 
     def __init__(self, caller: Caller, rpc: BidirectionalRpc[Request, Response], name: str) -> None:
@@ -61,7 +61,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
         return self._lock
 
     def after_fork(self) -> None:
-        """Forget the parent's stream and its background coroutine. Subclasses drop what it has served."""
+        """Drop the parent's stream and background coroutine. Subclasses also drop watches or leases."""
         self._stream, self._is_running = None, False
 
     # Hooks for subclasses.
@@ -85,7 +85,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
     # Methods for subclasses.
 
     def ensure_running(self) -> None:
-        """Start the background coroutine unless it runs. Raises Closed."""
+        """Start the background coroutine unless it is already running. Raises Closed."""
         if self.caller.is_closed:
             raise Closed("the client is closed")
         if not self._is_running:
@@ -93,7 +93,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
             self._is_running = True
 
     def send(self, request: Request) -> None:
-        """Send a request on the open stream. Without one nothing is sent, because `on_open` will send it."""
+        """Send a request if a stream is open. Otherwise drop it: `on_open` sends what a new stream needs."""
         if self._stream is not None:
             self._stream.send(request)
 
@@ -104,7 +104,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
 
     @property
     def is_token_unconfirmed(self) -> bool:
-        """Whether the server may have forgotten the token of this stream."""
+        """Whether this stream uses a cached token that the server has not accepted yet."""
         return bool(self._token) and not self._is_token_confirmed
 
     def reopen_with_new_token(self) -> bool:
@@ -113,7 +113,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
         Return False if there is no user, or if too many tokens in a row were rejected.
         """
         if self._stream is None:
-            return True  # another response on this stream has reported it already
+            return True  # an earlier response has already triggered the reopening
         if not self._can_authenticate():
             return False
         self._discard_token(self._token)
@@ -138,7 +138,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
             self.close_if_idle()
 
     def background_error(self, error: BaseException) -> EtcdError:
-        """Return the error for users after a background coroutine has ended with this exception."""
+        """Convert the exception that ended a background coroutine to the error that callers get."""
         text = f"the client's {self._name} stream has failed: {error!r}"
         if isinstance(error, asyncio.CancelledError):
             return Cancelled(text, grpc.StatusCode.CANCELLED)
@@ -153,7 +153,7 @@ class PersistentStream(ABC, Generic[Request, Response]):
         try:
             await self._run_streams()
         except BaseException as error:
-            # Users must not wait for a coroutine that has ended.
+            # Fail all watches or leases, or their users would wait forever.
             with self.lock:
                 self._is_running = False
                 self.on_failure(self.background_error(error))
@@ -207,11 +207,11 @@ class PersistentStream(ABC, Generic[Request, Response]):
         except EtcdError as found:
             return found
         except ValueError:
-            # grpcio raises ValueError for a channel that was closed during the call.
+            # grpcio raises ValueError for a channel that was closed during the RPC.
             return Closed("the client is closed")
         finally:
             if stream is not None:
-                stream.cancel()  # also if it has ended: grpcio still waits for our next request
+                stream.cancel()  # even if the RPC has ended, grpcio is still waiting for our next request
         return None
 
     def _discard_token(self, token: str) -> None:

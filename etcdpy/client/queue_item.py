@@ -1,4 +1,4 @@
-"""An item of a work queue as its worker sees it: waiting for it, holding it, and finishing it."""
+"""The worker's side of a work queue: waiting for an item, holding it, and completing or returning it."""
 
 from __future__ import annotations
 
@@ -28,21 +28,21 @@ if TYPE_CHECKING:
     from etcdpy.client.results import KeyValue, TxnResult
     from etcdpy.client.waiting_line import Claim, LineCalls
 
-# Workers that take items out of turn pause for a random part of this after each conflict.
+# Maximum random backoff after a conflict, for workers whose timeout has expired and that bypass the line.
 CONFLICT_PAUSE_S: Final = 0.02
 _NO_RETRIES: Final = RetryPolicy()
 
 
 class BaseQueueItem(UniqueEntry):
-    """Common part of `QueueItem` and `AsyncQueueItem`: an item that this worker has taken from a queue.
+    """Base class of `QueueItem` and `AsyncQueueItem`: an item that this worker has taken from a queue.
 
     The item is held only while its lease is held. After that it returns to the queue, and neither `done` nor
     a transaction with `condition` succeeds.
 
     Attributes:
-        value: as it was put.
-        id: the same in every delivery of the item, and unique in its queue.
-        deliveries: how often the item was taken, including this time.
+        value: the value that was passed to `put`.
+        id: unique within the queue, and the same in every delivery of the item.
+        deliveries: the number of times that the item was taken, including this time.
     """
 
     def __init__(
@@ -81,14 +81,14 @@ class BaseQueueItem(UniqueEntry):
     ) -> None:
         """Remove the item from the queue, if this worker still holds it.
 
-        If a member fails, the request is repeated for as long as the lease is held. It is applied only once.
+        If a member fails, the request is retried for as long as the lease is held. It is applied only once.
 
         Args:
             then: operations built with `op`. They are applied if and only if the item is removed.
-            when: further conditions, built with `compare`.
+            when: additional conditions, built with `compare`.
 
         Raises:
-            NotHeld, LeaseNotFound, DeadlineExceeded: the item is not held any more. It is delivered again,
+            NotHeld, LeaseNotFound, DeadlineExceeded: the item is no longer held. It is delivered again,
                 unless the error has `maybe_applied` and the request was applied.
             Conflict: a condition in `when` is false. The item is still held.
         """
@@ -111,7 +111,7 @@ class BaseQueueItem(UniqueEntry):
             return super()._new_entry_name()
 
     async def _take_turn(self, claim: Claim) -> bool:
-        """Take the next item, now that this worker is the first in the line. Wait if there is none."""
+        """Take the next item, or wait for one. Return False if the claim's deadline passes."""
         while True:
             state, now_ns = await self._read_state(claim), time.time_ns()
             delivery = self._keys.find_returned(state, now_ns) or await self._find_new(claim, state)
@@ -130,7 +130,7 @@ class BaseQueueItem(UniqueEntry):
                 await self._transport.sleep(self._client._caller.rng.uniform(0, CONFLICT_PAUSE_S))
 
     async def _take_out_of_turn(self, claim: Claim) -> bool:
-        """Take an item if one is ready. A timeout must mean that there is none, not that others are slow."""
+        """Bypass the line and take a ready item, so that `get` times out only if no item is ready."""
         claim.deadline = time.monotonic()
         return await self._take_turn(claim)
 
@@ -138,7 +138,7 @@ class BaseQueueItem(UniqueEntry):
         return self._keys.state_from(await self._read(claim, self._keys.read_state()))
 
     async def _count_attempt(self, claim: Claim, delivery: Delivery) -> bool:
-        """Set `delivery.attempt`. If the last one has ended in a crash, bury the item and return False."""
+        """Set `delivery.attempt`. If no attempts are left, make the item a dead letter and return False."""
         if self._policy == _NO_RETRIES:
             return True
         earlier = 0
@@ -150,7 +150,7 @@ class BaseQueueItem(UniqueEntry):
             return True
         item = (await self._read(claim, op.get(self._keys.items + delivery.id))).kv
         if item is None:
-            return True  # `_take` clears its slot
+            return True  # the item was deleted, and `_take` clears its slot
         await self._repeat(
             claim, lambda: self._bury(delivery, delivery.conditions, item.value, delivery.count - 1, "")
         )
@@ -166,7 +166,7 @@ class BaseQueueItem(UniqueEntry):
         """Become the owner of an item. Return False if the queue has changed since it was read."""
         assert claim.lease is not None
         self._delivery = delivery
-        claim.check_wanted()  # a withdrawal in another thread may have missed this delivery
+        claim.check_wanted()  # another thread may have withdrawn the claim without seeing this delivery
         txn = self._keys.take(delivery, claim.key, claim.key_exists, _token(claim), claim.lease.id)
         done = await self._repeat(claim, lambda: self._client._send(rpcs.TXN, txn.request, repeatable=True))
         owner, item, entry = (found.kv for found in reads_of(txn.parse(done)))
@@ -184,7 +184,7 @@ class BaseQueueItem(UniqueEntry):
         assert self._delivery is not None
         return compare.mod_revision(self._keys.owner(self._delivery), "==", self._turn_revision)
 
-    # Finishing it.
+    # Completing the item.
 
     async def _done(
         self,
@@ -203,7 +203,7 @@ class BaseQueueItem(UniqueEntry):
                 raise Conflict(f"a condition for finishing the item {self.id} of {self._name!r} is false")
         except EtcdError as error:
             if self._may_be_done and not error.maybe_applied:
-                # The error of a lost lease is shared with the other users of that lease.
+                # Copy the error, because all users of a lost lease share one exception object.
                 unknown = copy.copy(error)
                 unknown.maybe_applied = True
                 raise unknown from error
@@ -217,7 +217,7 @@ class BaseQueueItem(UniqueEntry):
         then: op.KeyOperation[object] | Iterable[op.KeyOperation[object]],
         when: Compare | Iterable[Compare],
     ) -> KeyValue | None:
-        """Send the transaction of `done` until it has a result, and return the owner's key after it."""
+        """Retry the transaction of `done` until it gets a response, and return the slot's owner key."""
         assert self._delivery is not None
         read = op.get(self._keys.owner(self._delivery))
         txn = op.txn(self._condition_of(claim), [*self._keys.finish(self._delivery), read], read)
@@ -233,7 +233,7 @@ class BaseQueueItem(UniqueEntry):
         return reads_of(await self._repeat(claim, send))[0].kv
 
     async def _leave_block(self, error: BaseException | None) -> None:
-        """Finish the item if its block has succeeded and has not tried that itself. Else return it."""
+        """Complete the item if the `with` block succeeded without calling `done`; otherwise release it."""
         claim = self._claim
         if claim is None:
             return
@@ -244,12 +244,13 @@ class BaseQueueItem(UniqueEntry):
         finally:
             await self._withdraw_quietly(claim)
 
-    # Returning it.
+    # Returning the item to the queue.
 
     async def _before_removal(self, claim: Claim) -> None:
-        """Delay an item that is not done, or make it a dead letter.
+        """Delay an unfinished item, or make it a dead letter if this was its last attempt.
 
-        If that fails, the item returns at once, and its next worker makes the dead letter.
+        If that write fails, the item returns at once, and the next worker writes the dead letter if one is
+        due.
         """
         policy, delivery = self._policy, self._delivery
         if self._is_done or delivery is None or not delivery.attempt:
@@ -270,19 +271,19 @@ class BaseQueueItem(UniqueEntry):
             await self._transport.sleep(RETRY_PAUSE_S)
 
     async def _undo_attempt(self, claim: Claim, delivery: Delivery) -> None:
-        """Return an item that a failed or cancelled `get` may have taken. No program has seen it."""
+        """Release an item that a failed or cancelled `get` may have taken, without counting the attempt."""
         owner = self._keys.owner(delivery)
         txn = op.txn(
             compare.value(owner, "==", _token(claim)),
             [self._keys.record_attempts(delivery, delivery.attempt - 1), op.delete(owner)],
-            op.txn(claim.key_exists, op.delete(claim.key)),  # a request that is still on its way then fails
+            op.txn(claim.key_exists, op.delete(claim.key)),  # a take that is still in flight then fails
         )
         if claim.lease is not None and claim.lease.is_held:
-            with contextlib.suppress(EtcdError):  # it then counts, like that of a worker that has died
+            with contextlib.suppress(EtcdError):  # the attempt then counts, as if the worker had crashed
                 await self._client._send(rpcs.TXN, txn.request, repeatable=True)
 
     async def _record_failure(self, claim: Claim) -> None:
-        """Delay or bury the item. The same transaction gives it up, so that a second copy does nothing."""
+        """Delay the item or make it a dead letter. This also deletes its owner key, so retries are safe."""
         delivery, is_owner = self._delivery, self._condition_of(claim)
         assert delivery is not None
         if self._policy.is_exhausted(delivery.attempt):
@@ -297,14 +298,14 @@ class BaseQueueItem(UniqueEntry):
     async def _bury(
         self, delivery: Delivery, conditions: list[Compare], value: bytes, deliveries: int, error: str
     ) -> None:
-        """Make an item a dead letter. The writes falsify the conditions, so a retry is harmless."""
+        """Make an item a dead letter. Safe to retry, because the writes make the conditions false."""
         keys, disown = self._keys, op.delete(self._keys.owner(delivery))
         send = partial(self._client._send, rpcs.TXN, repeatable=True)
         writes = keys.bury(delivery, encode_dead_letter(value, deliveries, error))
         try:
             await send(op.txn(conditions, [*writes, disown], keys.padding()).request)
         except EtcdError as refusal:
-            # The client, a proxy and the server each report their size limit with another error.
+            # The request may be too large. The client, proxies and servers report that with different errors.
             if is_temporary(refusal):
                 raise
             writes = keys.bury_in_slot(delivery, encode_dead_letter(b"", deliveries, error))
@@ -319,12 +320,12 @@ class BaseQueueItem(UniqueEntry):
 
 
 def _token(claim: Claim) -> bytes:
-    """Return the value that marks an owner's key as written for this claim."""
+    """Return the value of the slot's owner key, which identifies this claim."""
     return b"%d" % claim.revision
 
 
 class QueueItem(BaseQueueItem, SyncMixin):
-    """An item of a queue. It is done at the end of its `with` block, and returns if the block raises."""
+    """A queue item. Its `with` block completes it, or returns it to the queue on an exception."""
 
     def __enter__(self) -> Self:
         return self
@@ -336,7 +337,7 @@ class QueueItem(BaseQueueItem, SyncMixin):
 
 
 class AsyncQueueItem(BaseQueueItem, AsyncMixin):
-    """An item of a queue. It is done at the end of its `async with` block, and returns if that raises."""
+    """A queue item. Its `async with` block completes it, or returns it to the queue on an exception."""
 
     async def __aenter__(self) -> Self:
         return self

@@ -1,29 +1,29 @@
-"""The keys of a work queue, and the transactions that change them. Sends no requests.
+"""The keys of a work queue, and the transactions that change them. This module sends no requests.
 
-Below `NAME.queue/` are the waiting line of the workers (see `unique_entry`) and these keys:
+Below `NAME.queue/` are the workers' waiting line (see `unique_entry`) and these keys:
 
-    items/ID        an item, from its put until it is done. Ids begin with a revision and give the order.
-    cursor          an id. Every item before it is in a slot, so a search for new items begins here.
-    slots/N/item    the id of an item that was delivered. Its version counts the deliveries.
-    slots/N/owner   exists while a worker has that item; it is attached to the worker's lease.
-    slots/N/delay   the time, in nanoseconds since 1970, before which that item is not delivered again. It is
-                    attached to a lease that ends no earlier.
-    slots/N/dead    marks that item as a dead letter that was too large to be written to `dead/ID`. It holds a
-                    dead letter without a value; the value stays in `items/ID`.
+    items/ID        an item, from its put until it is done. Ids begin with a revision and define the order.
+    cursor          an id. Every item before it is in a slot, so a search for new items starts here.
+    slots/N/item    the id of a delivered item. The key's version counts the deliveries.
+    slots/N/owner   exists while a worker holds the slot's item; it is attached to the worker's lease.
+    slots/N/delay   the time, in nanoseconds since 1970, before which the item is not delivered again. It is
+                    attached to a lease that expires no earlier.
+    slots/N/dead    marks the item as a dead letter that was too large to be written to `dead/ID`. It holds
+                    the dead letter's header; the value stays in `items/ID`.
     attempts/N      an id, and how often workers with a retry policy have taken that item from slot N. Other
-                    workers return a failed item at once, and would use up its deliveries within an outage.
-    dead/ID         a dead letter (see `queue_retries`), in place of the item and its slot.
-    added/TOKEN     the receipt of a put, which makes it safe to repeat. It expires.
+                    workers are not counted: they retry at once, and would use up the limit during an outage.
+    dead/ID         a dead letter (see `queue_retries`), which replaces the item and its slot.
+    added/TOKEN     the receipt of a put, which makes the put safe to retry. It expires.
 
-A slot with an item and without an owner is an item that has returned. The first worker in the line takes an
-item, and leaves the line in the same transaction. The line gives the order and avoids conflicts; the
-conditions of a `Delivery` alone ensure that no two workers take one item.
+A slot with an item but no owner holds an item that has returned to the queue. The first worker in the line
+takes an item and leaves the line in one transaction. The line only provides fairness and avoids conflicts;
+the conditions of a `Delivery` alone ensure that no two workers take the same item.
 
-Releases without delays take every other key of a slot for its owner. They therefore leave a delayed item
-alone until the lease of its delay has ended, and deliver it then.
+Earlier releases treat every slot key other than `item` as an owner. They therefore skip a `dead` item, and
+deliver a delayed item only after the lease of its delay has expired.
 
-A server walks over deleted keys until they are compacted. Therefore slots are reused, and no read begins
-before the cursor: taking an item costs the same after 100,000 others.
+A server scans tombstones until they are compacted. Therefore slots are reused, and no read starts before the
+cursor: taking an item costs the same after 100,000 others.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ if TYPE_CHECKING:
     from etcdpy.client.compare import Compare
     from etcdpy.client.results import KeyValue, TxnResult
 
-# A search looks this many revisions ahead of the cursor before it looks at all items, because etcd counts
-# all keys in the range of a read, also of one with a limit.
+# Sizes, in revisions after the cursor, of the ranges that are searched before the whole queue is. etcd counts
+# all keys in the range of a read even if the read has a limit, so small ranges are cheaper.
 _SEARCH_REVISIONS: Final = (16, 2048)
 _REVISION_DIGITS: Final = 16
 _PADDING_BYTES: Final = 1024
@@ -57,13 +57,13 @@ class QueueState:
     cursor: bytes
     cursor_revision: int
     delivered: dict[bytes, KeyValue]
-    """By slot, its key `item`."""
+    """The `item` key of each occupied slot, by slot."""
     owned: set[bytes]
     """The slots that have an owner."""
     delayed: dict[bytes, int] = field(default_factory=dict)
-    """By slot, the end of its delay."""
+    """The time at which each delay expires, in nanoseconds since 1970, by slot."""
     dead: dict[bytes, KeyValue] = field(default_factory=dict)
-    """By item id, the key `dead` of the item's slot. These slots also count as owned."""
+    """The `dead` markers, by item id. Their slots also count as owned."""
 
 
 @dataclass(slots=True)
@@ -75,7 +75,7 @@ class Delivery:
     count: int
     conditions: list[Compare]
     attempt: int = 0
-    """Like `count`, but of the deliveries to workers with a retry policy; 0 for other workers."""
+    """The number of this delivery among those to workers with a retry policy; 0 for other workers."""
 
 
 class QueueKeys:
@@ -93,10 +93,11 @@ class QueueKeys:
     def add(
         self, values: Sequence[bytes], revision: int, token: bytes, lease: int
     ) -> op.KeyOperation[TxnResult]:
-        """Return a transaction that adds items once, however often it is sent while the lease lives.
+        """Return a transaction that adds items. It is idempotent for as long as the receipt's lease lives.
 
         Args:
-            revision: read after the put has begun, so it is higher than the ids of all earlier puts.
+            revision: the store's revision after the put began, which sorts these ids after those of earlier
+                puts.
         """
         ids = [b"%016x-%s-%02x" % (revision, token, number) for number in range(len(values))]
         receipt = self.base + b"added/" + token
@@ -105,7 +106,7 @@ class QueueKeys:
             [
                 op.put(receipt, b"", lease=lease),
                 *(op.put(self.items + id, value) for id, value in zip(ids, values, strict=True)),
-                # The items of a concurrent put may have been delivered already.
+                # Rewind the cursor if later items of a concurrent put have already been delivered.
                 op.txn(compare.value(self.cursor, ">", ids[0]), op.put(self.cursor, ids[0])),
             ],
         )
@@ -117,7 +118,7 @@ class QueueKeys:
         return op.txn((), [op.get(self.cursor), op.get(prefix(self._slots)), *others])
 
     def state_from(self, done: TxnResult) -> QueueState:
-        """Return the state that `read_state` has read."""
+        """Parse the result of the `read_state` transaction."""
         cursor, slots, *_ = reads_of(done)
         state = QueueState(done.header.revision, b"", 0, {}, set())
         if cursor.kv is not None:
@@ -137,7 +138,7 @@ class QueueKeys:
         return state
 
     def find_returned(self, state: QueueState, now_ns: int = 0) -> Delivery | None:
-        """Return the oldest item that was delivered, has no owner any more, and is not delayed."""
+        """Return the oldest previously delivered item that has no owner and is not delayed."""
         returned = [
             (kv.value, slot, kv)
             for slot, kv in state.delivered.items()
@@ -149,7 +150,7 @@ class QueueKeys:
         return Delivery(id, slot, kv.version + 1, [compare.mod_revision(kv.key, "==", kv.mod_revision)])
 
     def searches(self, state: QueueState) -> Iterator[op.KeyOperation[GetResult]]:
-        """Yield reads of growing ranges. The first result in which `find_new` finds an item is right."""
+        """Yield reads of growing ranges of items. Stop at the first in which `find_new` finds an item."""
         start = self.items + state.cursor
         limit = 1 + sum(kv.value >= state.cursor for kv in state.delivered.values())
         for span in _SEARCH_REVISIONS if state.cursor else ():
@@ -159,7 +160,7 @@ class QueueKeys:
         yield op.get(KeyRange(start, prefix(self.items).end), limit=limit, keys_only=True)
 
     def find_new(self, state: QueueState, found: GetResult) -> Delivery | None:
-        """Return the first item in the result of a search that was never delivered."""
+        """Return the first never-delivered item in the result of a search."""
         delivered = {kv.value for kv in state.delivered.values()}
         ids = (kv.key.removeprefix(self.items) for kv in found)
         id = next((one for one in ids if one not in delivered), None)
@@ -184,29 +185,29 @@ class QueueKeys:
     # Taking and finishing an item.
 
     def owner(self, delivery: Delivery) -> bytes:
-        """Return the key that exists while a worker has the item."""
+        """Return the key that exists while a worker holds the item."""
         return self._slots + delivery.slot + b"/owner"
 
     def attempts(self, delivery: Delivery) -> bytes:
-        """Return the key whose value `attempts_from` takes."""
+        """Return the key that stores the attempt count of the item's slot."""
         return self.base + b"attempts/" + delivery.slot
 
     def attempts_from(self, delivery: Delivery, stored: bytes | None) -> int:
-        """Return the earlier attempts of an item. Other workers leave the record of a former item behind."""
+        """Parse the stored attempt count. Return 0 if it was left over from the slot's previous item."""
         id, _, number = (stored or b"").rpartition(b" ")
         return int(number) if id == delivery.id and number.isdigit() else 0
 
     def record_attempts(self, delivery: Delivery, number: int) -> op.KeyOperation[object]:
-        """Return the operation that writes what `attempts_from` reads."""
+        """Return the operation that stores the item's attempt count."""
         return op.put(self.attempts(delivery), b"%s %d" % (delivery.id, number))
 
     def take(
         self, delivery: Delivery, entry: bytes, is_first: Compare, token: bytes, lease: int
     ) -> op.KeyOperation[TxnResult]:
-        """Return a transaction that takes an item and leaves the line.
+        """Return a transaction that takes an item and removes the worker's entry from the line.
 
-        It can be repeated, because `is_first` is false once it has deleted the worker's entry in the line.
-        Both branches read the owner, the item and that entry.
+        It is safe to retry, because `is_first` is false once that entry is deleted. Both branches read the
+        owner key, the item and the entry.
         """
         item, slot, owner = self.items + delivery.id, self._slot(delivery), self.owner(delivery)
         conditions = [is_first, *delivery.conditions]
@@ -222,12 +223,12 @@ class QueueKeys:
         if delivery.attempt:
             writes.append(self.record_attempts(delivery, delivery.attempt))
         reads = [op.get(owner), op.get(item), op.get(entry)]
-        # An operator may have deleted an item that has returned.
+        # Clear the slot if an operator has deleted the returned item.
         clear_slot = op.txn([*conditions, compare.missing(item)], op.delete(slot))
         return op.txn([*conditions, compare.exists(item)], [*writes, *reads], [clear_slot, *reads])
 
     def finish(self, delivery: Delivery) -> list[op.KeyOperation[object]]:
-        """Return the operations that end an item. The second version of the owner is their receipt."""
+        """Return the operations that complete an item. They bump the owner key's version as a receipt."""
         return [
             op.delete(self.items + delivery.id),
             op.delete(self._slot(delivery)),
@@ -235,10 +236,10 @@ class QueueKeys:
             *([op.delete(self.attempts(delivery))] if delivery.attempt else []),
         ]
 
-    # Items that fail.
+    # Failed items.
 
     def delay(self, delivery: Delivery, until_ns: int, lease: int) -> op.KeyOperation[object]:
-        """Return the operation that keeps an item from being delivered before a time."""
+        """Return the operation that blocks delivery of an item until `until_ns`."""
         return op.put(self._delay(delivery), b"%d" % until_ns, lease=lease)
 
     def bury(self, delivery: Delivery, letter: bytes) -> list[op.KeyOperation[object]]:
@@ -251,7 +252,7 @@ class QueueKeys:
         ]
 
     def padding(self) -> op.KeyOperation[object]:
-        """Return a useless read that makes the request of `bury` larger than that of `revive`.
+        """Return a dummy read that makes the `bury` request larger than the `revive` request.
 
         A server that accepts a dead letter then also accepts the request to retry it.
         """
@@ -285,7 +286,8 @@ class QueueKeys:
         return op.txn(is_unchanged, [op.delete(letter.key), *writes])
 
     def _rewind(self, id: bytes) -> op.KeyOperation[object]:
-        # A worker may have read the item's former slot, and would skip it unless the cursor is rewritten.
+        # Always rewrite the cursor. A worker that has already read the item's old slot would otherwise skip
+        # the item.
         rewind = op.txn(
             compare.value(self.cursor, ">", id), op.put(self.cursor, id), op.put(self.cursor, None)
         )

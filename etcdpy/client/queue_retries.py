@@ -9,7 +9,7 @@ from typing import Final
 
 from etcdpy.client.arguments import checked_interval
 
-# A delay stops doubling here.
+# Upper limit of the exponential retry delay.
 DELAY_S_MAX: Final = 3600.0
 # The longest TTL that a server grants.
 _RETRY_DELAY_S_MAX: Final = 9_000_000_000
@@ -18,7 +18,7 @@ _ERROR_CHARACTERS_MAX: Final = 500
 
 @dataclass(frozen=True, slots=True)
 class RetryPolicy:
-    """The arguments `retry_delay` and `max_deliveries` of a queue. Raises TypeError or ValueError."""
+    """The validated `retry_delay` and `max_deliveries` of a queue. Raises TypeError or ValueError."""
 
     retry_delay: float = 0
     max_deliveries: int | None = None
@@ -33,24 +33,24 @@ class RetryPolicy:
             raise ValueError(f"`max_deliveries` is at least 1, or None for no limit, not {limit}")
 
     def is_exhausted(self, deliveries: int) -> bool:
-        """Return whether an item that was delivered this often gets no further delivery."""
+        """Return whether this number of deliveries has reached `max_deliveries`."""
         return self.max_deliveries is not None and deliveries >= self.max_deliveries
 
     def delay_s(self, deliveries: int) -> float:
-        """Return the delay after an item has failed in this delivery."""
+        """Return the retry delay in seconds after this number of failed deliveries."""
         first = float(self.retry_delay)
         return min(first * 2.0 ** min(deliveries - 1, 64), max(first, DELAY_S_MAX))
 
 
 @dataclass(frozen=True, slots=True)
 class DeadLetter:
-    """An item of a queue that was not done after its last delivery.
+    """A queue item that was still not done after its last allowed delivery.
 
     Attributes:
-        id, value: those of the item.
-        deliveries: how often it was taken.
-        error: the exception that has ended its last `with` block, as text. Empty if there was none, for
-            example because the worker has died.
+        id, value: the id and the value of the item.
+        deliveries: the number of times that the item was taken.
+        error: the text of the exception that ended the item's last `with` block. Empty if there was none, for
+            example because the worker died.
     """
 
     id: str
@@ -71,7 +71,7 @@ def encode_dead_letter(value: bytes, deliveries: int, error: str) -> bytes:
 
 
 def decode_dead_letter(id: bytes, stored: bytes) -> DeadLetter:
-    """Return a stored dead letter. If an operator has replaced it with a plain value, that is its value."""
+    """Parse a stored dead letter. Data without a valid JSON header is treated as the item's value."""
     line, _, value = stored.partition(b"\n")
     try:
         fields = json.loads(line)

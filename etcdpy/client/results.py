@@ -17,8 +17,8 @@ class Header:
     """The member that responded, and its state at that time.
 
     Attributes:
-        revision: of the whole store; it grows by one with each write or transaction that changes a key.
-        raft_term: grows with each election in the cluster.
+        revision: the store's revision. It grows by one with each write or transaction that changes a key.
+        raft_term: the Raft term, which grows with each election in the cluster.
     """
 
     cluster_id: int
@@ -33,7 +33,7 @@ class KeyValue:
 
     Attributes:
         create_revision, mod_revision: the revisions at which the key was created and last written.
-        version: the number of writes since the key was created, from 1 on.
+        version: the number of writes since the key was created, starting at 1.
         lease: the id of the lease with which the key expires; 0 for none.
     """
 
@@ -47,12 +47,12 @@ class KeyValue:
 
 @dataclass(slots=True)
 class GetResult:
-    """The keys that a get has found. Iterating yields them, and a result without keys is false.
+    """The result of a get. Iterating yields the key-value pairs, and an empty result is false.
 
     Attributes:
-        kvs: in the requested order.
+        kvs: the key-value pairs, in the requested order.
         count: the number of keys in the range, regardless of `limit`.
-        more: whether `limit` has cut off some keys.
+        more: whether keys were omitted because of `limit`.
     """
 
     header: Header
@@ -200,7 +200,7 @@ def delete_result(response: pb.DeleteRangeResponse) -> DeleteResult:
 
 
 def txn_result(response: pb.TxnResponse) -> TxnResult:
-    """Convert a response. Results inside it have an incomplete header, as etcd sends them."""
+    """Convert a Txn response. Nested results have incomplete headers, because etcd sends them that way."""
     return TxnResult(
         header_from(response.header), response.succeeded, [_result(one) for one in response.responses]
     )

@@ -1,9 +1,10 @@
-"""Decides whether a failed call is retried, and how long to wait before. Uses no clock and no socket.
+"""Decides whether a failed RPC is retried, and computes the backoff. Uses no clock and no socket.
 
-The rules are those of etcd's own client. A call that was certainly not sent goes to the next endpoint. A
-repeatable call does so also when it may have been executed. No other call is sent twice. An exception is a
-rejected token, which is replaced: the server checks the token before it executes the call. Only Lock and
-Campaign check it again after writing their key; a repeat with the same lease uses the same key.
+The rules match etcd's own client. An RPC that was certainly not sent goes to the next endpoint. A repeatable
+RPC is also retried if it may have been executed. No other RPC is sent twice, with one exception: after a
+rejected token the RPC is retried with a new one, because the server checks the token before it executes the
+request. Only Lock and Campaign check the token again after writing their key, and their retry writes the same
+key because it uses the same lease.
 """
 
 from __future__ import annotations
@@ -31,20 +32,22 @@ Code = grpc.StatusCode
 
 PAUSE_MIN_S: Final = 0.025
 PAUSE_MAX_S: Final = 0.5
-# With these codes, a member may have received the call and executed it.
+# With these codes, a member may have received and executed the request.
 _OUTCOME_UNKNOWN: Final = frozenset(
     {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.INTERNAL, Code.ABORTED}
 )
 _REFUSALS: Final = ("etcdserver: ", "auth: ", "bcrypt: ", "raft proposal dropped")
-# The member has stopped waiting for the proposal. etcd's Lock and Election services send these as UNKNOWN.
+# Errors that mean that the member stopped waiting for the proposal. etcd's Lock and Election services send
+# them with code UNKNOWN.
 _INTERRUPTIONS: Final = (
     "etcdserver: request timed out",
     "etcdserver: request cancel",
     "etcdserver: server stopped",
     "etcdserver: leader changed",
 )
-# RESOURCE_EXHAUSTED with these texts, in lower case, is about the request. Other texts can come after a
-# write: a member that exceeds its quota applies the write and then says so, and a response can be too large.
+# Lower-case texts of RESOURCE_EXHAUSTED errors that reject a request before it is executed. Other texts can
+# follow a write: a member that exceeds its quota applies the write before it reports the error, and a
+# response can be too large.
 _REQUEST_LIMITS: Final = (
     "too many requests",
     "sent message larger than max",
@@ -52,12 +55,12 @@ _REQUEST_LIMITS: Final = (
     "server: received message",
 )
 _TOKEN_TEXTS: Final = (TEXT_INVALID_TOKEN, TEXT_OLD_AUTH_REVISION, TEXT_USER_EMPTY)
-# A server that has rejected this many new tokens in a row will reject the next one, too.
+# Give up after the server has rejected this many new tokens in a row.
 AUTHENTICATIONS_MAX: Final = 3
 
 
 class Decision(Enum):
-    """What to do about a failed call."""
+    """The action to take after a failed attempt."""
 
     RAISE = "raise the error"
     NEXT_ENDPOINT = "send the call to the next endpoint"
@@ -65,10 +68,10 @@ class Decision(Enum):
 
 
 class Attempts:
-    """The attempts of one call.
+    """Tracks the attempts of one RPC.
 
     Args:
-        repeatable: whether a second execution changes nothing.
+        repeatable: whether the RPC is idempotent.
         has_user: whether a new token can be fetched.
 
     Attributes:
@@ -94,16 +97,16 @@ class Attempts:
         return Decision.RAISE
 
     def _is_new_token_accepted(self, error: EtcdError) -> bool:
-        """Return whether the server would accept the same call with a new token.
+        """Return whether the server would accept the same request with a new token.
 
-        A client whose certificate names its user has no token. If users were changed during its call, a
-        repeated call is checked against the new state.
+        A client that authenticates with its certificate has no token. If the auth store changed during its
+        request, a retry is checked against the new state.
         """
         return is_token_refused(error) if self._has_user else error.text.endswith(TEXT_OLD_AUTH_REVISION)
 
 
 class Backoff:
-    """Computes the pause before another attempt: none until every endpoint was tried, then exponential."""
+    """Computes retry delays: zero until every endpoint has been tried, then exponential per round."""
 
     def __init__(self, endpoint_count: int, rng: random.Random) -> None:
         self._endpoint_count = endpoint_count
@@ -119,12 +122,12 @@ class Backoff:
         return min(PAUSE_MIN_S * (1 << min(rounds - 1, 10)), PAUSE_MAX_S) * self._rng.uniform(0.9, 1.1)
 
     def reset(self) -> None:
-        """Start again after an attempt that succeeded."""
+        """Reset the backoff after a successful attempt."""
         self._failures = 0
 
 
 def may_have_been_applied(error: EtcdError) -> bool:
-    """Return whether a call with this error may have taken effect."""
+    """Return whether an RPC that failed with this error may have taken effect."""
     if isinstance(error, NoLeader):
         return False
     if error.text.startswith(_INTERRUPTIONS) or isinstance(error, NoSpace):
@@ -132,8 +135,7 @@ def may_have_been_applied(error: EtcdError) -> bool:
     if error.code is Code.RESOURCE_EXHAUSTED:
         return not any(limit in error.text.lower() for limit in _REQUEST_LIMITS)
     if error.code is Code.UNKNOWN:
-        # etcd's errors without a code of their own arrive as UNKNOWN, but so do failures of proxies in
-        # between.
+        # UNKNOWN covers both etcd's refusals that have no specific code, and failures of proxies.
         return not error.text.startswith(_REFUSALS)
     return error.code in _OUTCOME_UNKNOWN
 
@@ -144,12 +146,12 @@ def is_token_refused(error: EtcdError) -> bool:
 
 
 def is_token_refusal_text(text: str) -> bool:
-    """Return whether a text ends with an error about the token; watches put it behind other text."""
+    """Return whether a text ends with a token error. Watch cancellations put other text before it."""
     return text.endswith(_TOKEN_TEXTS)
 
 
 def is_stream_interrupted(error: EtcdError) -> bool:
-    """Return whether it is useful to reopen a stream that ended with this error."""
+    """Return whether a stream that ended with this error should be reopened."""
     if isinstance(error, NoLeader):
         return True
     if error.code is Code.UNKNOWN:

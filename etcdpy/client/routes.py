@@ -1,8 +1,9 @@
 """Decides how a transport reaches each endpoint, and when it needs a new channel.
 
-A channel of grpcio keeps the certificates with which it was opened, so renewed files need a new one. grpcio
-also refuses certificates that etcd's client accepts, such as those with P-521 or Ed25519 keys. When its
-handshake fails and one by etcd's rules succeeds, the endpoint is reached through a `Tunnel`, which is slower.
+A grpcio channel keeps the certificates with which it was opened, so renewed files need a new channel. grpcio
+also rejects certificates that etcd's client accepts, such as those with P-521 or Ed25519 keys. If grpcio's
+handshake fails but a handshake under etcd's rules succeeds, the endpoint is reached through a `Tunnel`, which
+is slower.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
     # The target, options and credentials of a channel.
     Route = tuple[str, list[Option], grpc.ChannelCredentials | None]
 
-# How often calls look for renewed files, and how often a failed handshake is examined.
+# Minimum interval between checks for renewed TLS files, and between diagnoses of a failed handshake.
 CHECK_INTERVAL_S: Final = 1.0
 # The wait before a transport checks whether it can close a replaced channel.
 RETIRE_S: Final = 2.0
@@ -43,15 +44,15 @@ _HANDSHAKE_FAILURE: Final = re.compile(r"(?i)\b(ssl|tls|tsi)[ _]|verification|pe
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchedTls(Tls):
-    """TLS settings for a proxy, whose event loop must not wait for the files. All of them are paths."""
+    """TLS settings for a proxy, whose event loop must not block on file reads. They must all be paths."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TunneledTls(Tls):
-    """TLS settings for a server's own calls. They always use a tunnel, because grpcio accepts too much.
+    """TLS settings for a server's outgoing RPCs. They always use a tunnel, because grpcio is too permissive.
 
     Attributes:
-        is_strict: refuse the flaws that are otherwise reported to `observer`.
+        is_strict: reject certificate flaws, instead of only reporting them to `observer`.
     """
 
     is_strict: bool = True
@@ -62,7 +63,7 @@ class Routes:
     """The routes of one transport. Safe for concurrent use by threads.
 
     Attributes:
-        check_at: the time on the monotonic clock from which a call has to use `take_outdated`.
+        check_at: the time on the monotonic clock after which the transport must call `take_outdated`.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -76,11 +77,11 @@ class Routes:
             self._watched = WatchedFiles([Path(str(one)) for one in self._files if one], READ_BYTES_MAX)
         self._stamps = self._read_stamps()
         self._loaded: Tls | None = None
-        """The last content of the files that could be used."""
+        """The most recent usable contents of the TLS files."""
         self._lock = forks.new_lock()
         self._is_closed = False
         self._direct: set[Endpoint] = set()
-        """The endpoints that have had a channel with the TLS of grpcio."""
+        """The endpoints that have had a channel with grpcio's own TLS, without a tunnel."""
         self._tunnels: dict[Endpoint, Tunnel] = {}
         self._outdated: set[Endpoint] = set()
         self._examine_at: dict[Endpoint, float] = {}
@@ -117,7 +118,7 @@ class Routes:
             return replace(self._settings, tls=self._loaded)
 
     def _read_stamps(self) -> tuple[object, ...]:
-        """Return stamps that change when the TLS files do. A tunnel reloads its own files."""
+        """Return values that change whenever the TLS files change. A tunnel reloads its files by itself."""
         if self._watched is not None:
             return self._watched.read()
         return () if isinstance(self._tls, TunneledTls) else file_stamps(self._files)
@@ -135,7 +136,7 @@ class Routes:
             self.check_at = time.monotonic() + CHECK_INTERVAL_S if self._stamps else math.inf
             stamps = self._read_stamps()
             if stamps != self._stamps:
-                # This fails while only one of certificate and key has been replaced.
+                # Loading fails while only one of the certificate and the key has been replaced.
                 with contextlib.suppress(OSError):
                     loaded = self._load()
                     if loaded != self._loaded:
@@ -145,13 +146,13 @@ class Routes:
             return outdated
 
     def mark_outdated(self, endpoint: Endpoint) -> None:
-        """Have the next call retire the channel of an endpoint."""
+        """Mark an endpoint's channel to be retired at the next RPC."""
         with self._lock:
             self._outdated.add(endpoint)
             self.check_at = 0.0
 
     def note_failure(self, endpoint: Endpoint, error: grpc.RpcError) -> bool:
-        """Record a failed call, and return whether `open_tunnel` should be tried."""
+        """Record a failed RPC, and return whether `open_tunnel` should be tried."""
         if endpoint not in self._direct or endpoint in self._tunnels:
             return False
         failure = error_from_rpc(error)
@@ -167,13 +168,13 @@ class Routes:
             return True
 
     def open_tunnel(self, endpoint: Endpoint) -> bool:
-        """Connect by etcd's rules, and return whether the endpoint now has a tunnel. Blocks."""
+        """Try a handshake under etcd's TLS rules. Return whether the endpoint now has a tunnel. Blocks."""
         from etcdpy.tls.tunnel import Tunnel
 
         tls = self._tls
         ca, cert, key = (None if one == b"" else one for one in self._files)
         if ca is None and not any(map(os.environ.get, ("SSL_CERT_FILE", "SSL_CERT_DIR"))):
-            ca = os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH") or None  # limits what grpcio trusts
+            ca = os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH") or None  # trust the same roots as grpcio
         is_strict, observer = (tls.is_strict, tls.observer) if isinstance(tls, TunneledTls) else (True, None)
         setup = Setup(
             is_server=False,
@@ -209,7 +210,7 @@ class Routes:
             return not self._is_closed
 
     def explain(self, endpoint: Endpoint, error: grpc.RpcError) -> grpc.RpcError:
-        """Return the error of a call, with the reason why the connection has failed if that is known."""
+        """Return an RPC's error, extended with the cause of the connection failure if that is known."""
         tunnel = self._tunnels.get(endpoint)
         reason = self._reasons.get(endpoint) if tunnel is None else tunnel.failure
         if not reason or not isinstance(error_from_rpc(error), NotSent):

@@ -1,12 +1,11 @@
-"""Table of all RPCs of the client API: path, message types, and whether the call can be repeated.
+"""Table of all RPCs of the client API: path, message types, and whether the RPC is safe to retry.
 
-There are no generated stubs, because our messages are in their own descriptor pool; one line here describes a
-call. `tests/client/test_client_rpcs.py` compares the table with the service descriptors.
+There are no generated stubs, because our messages are in their own descriptor pool.
+`tests/client/test_client_rpcs.py` compares the table with the service descriptors.
 
-`repeatable` means that a second execution of the same request changes nothing, so the call can be sent again
-when it is unknown whether it was executed. Writes are not repeatable: a second put would create another
-revision and could overwrite what another client has written in between. A second Authenticate only creates
-another token, which expires unused.
+`repeatable` means that the RPC is idempotent, so it can be retried when its outcome is unknown. Writes are
+not repeatable: a second put would create another revision and could overwrite what another client has written
+in between. A second Authenticate only creates another token, which expires unused.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Semaphores: locks that a limited number of clients can hold at the same time.
 
-The value of each key in the waiting line is the limit of its client. A client respects its own limit and
-those of all older keys, so no holder ever has more company than it has allowed.
+Each key in the waiting line stores its client's limit. A client respects its own limit and the limits in all
+older keys, so the number of holders never exceeds any holder's limit.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ if TYPE_CHECKING:
     from etcdpy.client.results import KeyValue
     from etcdpy.client.waiting_line import LineCalls
 
-# Twice the limit must fit into the 64 bits of a request's field.
+# Twice the limit must fit into the 64-bit `limit` field of a Range request.
 _LIMIT_MAX: Final = 2**62
 
 
 class BaseSemaphore(UniqueEntry):
-    """Common part of `Semaphore` and `AsyncSemaphore`. One object holds at most one permit.
+    """Base class of `Semaphore` and `AsyncSemaphore`. One object holds at most one permit.
 
-    A permit is held only while its lease is held; otherwise `check` raises an error. A write that must not
-    happen after the loss needs `condition` among the conditions of its transaction.
+    A permit is held only while its lease is held; otherwise `check` raises an error. To prevent a write after
+    the permit is lost, add `condition` to the write's transaction.
     """
 
     def __init__(
@@ -43,11 +43,11 @@ class BaseSemaphore(UniqueEntry):
 
     @sync_or_async
     async def acquire(self, timeout: float | None = None) -> bool:
-        """Wait until this object holds a permit. Return False if it does not within `timeout` seconds.
+        """Acquire a permit. Return False if none becomes available within `timeout` seconds.
 
         Raises:
             LeaseNotFound, DeadlineExceeded: the lease was lost while waiting.
-            NotHeld: this object holds or awaits a permit already.
+            NotHeld: this object already holds a permit or is waiting for one.
         """
         return await self._acquire_permit(timeout)
 
@@ -64,7 +64,7 @@ class BaseSemaphore(UniqueEntry):
 
 
 class Semaphore(BaseSemaphore, SyncMixin):
-    """A semaphore of which a `with` block holds one permit."""
+    """A semaphore. A `with` block holds one permit."""
 
     def __enter__(self) -> Self:
         run_sync(self._acquire_permit(None))
@@ -77,7 +77,7 @@ class Semaphore(BaseSemaphore, SyncMixin):
 
 
 class AsyncSemaphore(BaseSemaphore, AsyncMixin):
-    """A semaphore of which an `async with` block holds one permit."""
+    """A semaphore. An `async with` block holds one permit."""
 
     async def __aenter__(self) -> Self:
         await self._acquire_permit(None)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 DEFAULT_PORT: Final = 2379
-# What a `keepalive_timeout` of 0 means, as in Go's gRPC library.
+# The ping timeout if `keepalive_timeout` is 0, as in Go's gRPC library.
 _PING_TIMEOUT_S: Final = 20.0
 _SECURE_SCHEMES: Final = frozenset({"https", "unixs"})
 _SCHEMES: Final = _SECURE_SCHEMES | {"http", "unix"}
@@ -38,14 +38,14 @@ class BadEndpoint(ValueError):
 class Tls:
     """TLS settings. Each of `ca`, `cert` and `key` is PEM bytes or the path of a file.
 
-    Files that are renewed are read again, within a second, for the next calls.
+    Changed files are reloaded within a second, and apply to new requests.
 
     Attributes:
-        ca: certificates of trusted authorities; None for those of the gRPC library and the system.
+        ca: the trusted CA certificates; None for the defaults of the gRPC library and the system.
         cert, key: the client's certificate, for servers that require one.
         server_name: the name to expect in the server's certificate, if it is not the host of the endpoint.
         verify: False accepts any certificate. For tests and first experiments only: the certificate is
-            fetched when the connection is opened, so an attacker in between can present their own.
+            fetched when the connection is opened, so a man in the middle can present their own.
     """
 
     ca: bytes | str | Path | None = None
@@ -67,7 +67,7 @@ class Tls:
         return grpc.ssl_channel_credentials(ca or loaded.ca, loaded.key, loaded.cert)
 
     def load(self) -> Tls:
-        """Return these settings with plain PEM bytes in place of files. Raises like `credentials`."""
+        """Return a copy with the files read into PEM bytes. Raises the same errors as `credentials`."""
         from etcdpy.tls.files import read_as_pem  # `cryptography` is slow to import
 
         given = (self.ca if self.verify else None, self.cert, self.key)
@@ -82,20 +82,22 @@ class Settings:
     Attributes:
         endpoints: `host:port`, `http://…`, `https://…`, `unix:///path` or `unixs:///path`. They are tried in
             this order; one that works is used until it fails.
-        user, password: for clusters with authentication; both or none.
-        second_password: tried if the cluster refuses `password`, for example while that is being changed.
+        user, password: for clusters with authentication. Set both or neither.
+        second_password: tried if the cluster rejects `password`, for example during a password change.
         token: a token obtained elsewhere, used instead of user and password. The client cannot renew it.
         tls: used for `https` and `unixs`, and for endpoints without a scheme.
-        timeout: for calls without a timeout of their own, over all attempts; None for no limit.
+        timeout: the default timeout of a request, including its retries; None for no limit.
         dial_timeout: how long one endpoint may take to accept a connection before the next one is tried.
-        keepalive_time, keepalive_timeout: an idle connection is pinged after the first time and closed if
-            there is no response within the second. etcd rejects clients that ping more often than every 5 s.
-        keepalive_without_calls: also ping while no call is running.
+        keepalive_time: ping a connection that has been idle for this long. etcd rejects clients that ping
+            more often than every 5 s.
+        keepalive_timeout: close the connection if a ping gets no response within this time.
+        keepalive_without_calls: also ping while no RPC is in progress.
         require_leader: watches and lease renewals leave a member that has lost its leader.
         max_message_bytes: the largest response to accept; -1 for no limit.
         max_request_bytes: the largest request to send; -1 for no limit.
         follow_members: read the member list at this interval, and add the members' client URLs to the
-            endpoints. The given endpoints stay. A URL is added once it has answered for the same cluster.
+            endpoints. The given endpoints stay. A URL is added once it has responded with the same cluster
+            id.
     """
 
     endpoints: tuple[str, ...] = (DEFAULT_ENDPOINT,)
@@ -116,7 +118,7 @@ class Settings:
 
     def __post_init__(self) -> None:
         given: str | Iterable[str] = self.endpoints
-        if not isinstance(given, tuple):  # otherwise each character of a text would be a host
+        if not isinstance(given, tuple):  # otherwise each character of a string would become a host
             object.__setattr__(self, "endpoints", parse_endpoints(given))
         if not self.endpoints:
             raise BadEndpoint("a client needs an endpoint")
@@ -144,18 +146,18 @@ class Settings:
             # A new client must not inherit the backoff of an earlier one that failed.
             ("grpc.use_local_subchannel_pool", 1),
             ("grpc.enable_http_proxy", 0),
-            # A service config from DNS could make grpcio repeat writes. Without one, it repeats only a call
+            # A service config from DNS could make grpcio retry writes. Without one, it retries only an RPC
             # that it has not sent, or that the server has declared unprocessed (RFC 9113, section 8.7).
             ("grpc.service_config_disable_resolution", 1),
-            # Statistics for grpcio's debugging service, which cost each call about 2 % of its time.
+            # Disable the statistics for grpcio's debugging service, which cost about 2 % of each RPC's time.
             ("grpc.enable_channelz", 0),
-            # This is also the time limit for opening a connection.
+            # grpcio also uses this option as the connect timeout.
             ("grpc.min_reconnect_backoff_ms", _milliseconds(self.dial_timeout)),
             ("grpc.initial_reconnect_backoff_ms", 100),
             ("grpc.max_reconnect_backoff_ms", 1000),
             ("grpc.keepalive_time_ms", _milliseconds(self.keepalive_time)),
             ("grpc.keepalive_timeout_ms", ping_timeout_ms),
-            # grpcio waits this long for the response to a ping, whatever the option above says.
+            # grpcio uses this option as the ping timeout, regardless of `keepalive_timeout_ms`.
             ("grpc.http2.ping_timeout_ms", ping_timeout_ms),
             ("grpc.keepalive_permit_without_calls", int(self.keepalive_without_calls)),
             ("grpc.http2.max_pings_without_data", 0),
@@ -167,10 +169,10 @@ class Settings:
         return options
 
     def connection(self, endpoint: Endpoint) -> tuple[list[Option], grpc.ChannelCredentials | None]:
-        """Return the options and credentials of a channel; without credentials it is not encrypted.
+        """Return the options and credentials for a channel. The credentials are None without TLS.
 
         Raises:
-            OSError: a file of `tls` cannot be read.
+            OSError: a TLS file cannot be read.
             NotSent: with `verify=False`, the server cannot be reached.
         """
         options = self.channel_options(endpoint)
@@ -264,14 +266,14 @@ class Endpoint:
 
 
 def parse_endpoints(text: str | Iterable[str]) -> tuple[str, ...]:
-    """Return the endpoints in one text, separated by commas, or in several."""
+    """Return the endpoints from a comma-separated string or from a sequence of strings."""
     if isinstance(text, str):
         return split_list(text)
     return tuple(endpoint for one in text if (endpoint := unwrap(one)))
 
 
 def _split_scheme(text: str) -> tuple[str, str]:
-    """Return the scheme in lower case, which may be empty, and the rest. `unix:2379` is a host and port."""
+    """Split off the scheme, in lower case or empty. `unix:2379` has no scheme: it is a host and a port."""
     found = re.fullmatch(r"(.*?)://(.*)", text) or re.fullmatch(r"(unixs?):(?!\d+$)(.*)", text)
     return ("", text) if found is None else (found[1].lower(), found[2])
 

@@ -14,13 +14,13 @@ def srv_endpoints(
 ) -> tuple[str, ...]:
     """Return the endpoints that DNS lists for a domain, for use as `Client(srv_endpoints("example.com"))`.
 
-    The records are those of `etcdctl --discovery-srv`: `_etcd-client-ssl._tcp` for https, which come first,
-    and `_etcd-client._tcp` for http. The function blocks until DNS has answered.
+    The records are the same as for `etcdctl --discovery-srv`: `_etcd-client-ssl._tcp` for https, which come
+    first, and `_etcd-client._tcp` for http. The function blocks until DNS has answered.
 
     Args:
         name: selects one of several clusters in the domain: `_etcd-client-NAME._tcp`.
-        https_only: ignore the records for http, so that a forged one cannot switch TLS off.
-        dns_server: the address and port to ask, instead of the DNS servers of the system.
+        https_only: ignore the records for http, so that a forged record cannot turn TLS off.
+        dns_server: the address and port of the DNS server to query, instead of the system's servers.
 
     Raises:
         Unavailable: DNS does not answer, or has no such records.
@@ -38,7 +38,7 @@ def srv_endpoints(
 def find_urls(
     domain: str, name: str, https_only: bool, dns_server: tuple[str, int] | None = None
 ) -> tuple[str, ...]:
-    """Return the endpoints like `srv_endpoints`, but none if `https_only` excludes them all."""
+    """Resolve like `srv_endpoints`, but return an empty tuple if `https_only` excludes all records."""
     try:
         found = run_sync(find_client_endpoints(domain, name, BlockingResolver(dns_server)))
     except LookupFailed as error:

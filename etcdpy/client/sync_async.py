@@ -1,12 +1,13 @@
-"""Decorators that offer one coroutine function both as a blocking method and as an awaitable method.
+"""Decorators that expose one coroutine function both as a blocking method and as an awaitable method.
 
 Every client operation is written once, as a coroutine that awaits only functions of its transport: send a
 request, sleep, wait for a condition. With asyncio these functions suspend. In the synchronous client they
-block the calling thread and return, so the coroutine never suspends and `run_sync` runs it to its end in one
-step. A synchronous call needs no event loop, no second thread and no generated code.
+block the calling thread and return, so the coroutine never suspends and `run_sync` completes it in one step.
+A synchronous call needs no event loop, no second thread and no generated code.
 
-Each decorator holds both functions. A class that derives from `SyncMixin` or `AsyncMixin` gets one of them as
-an ordinary method, so that `inspect` and `unittest.mock` see what it is. Type checkers read `__get__`.
+Each decorator holds both forms of the method. A subclass of `SyncMixin` or `AsyncMixin` gets the matching
+form as an ordinary method, so that `inspect` and `unittest.mock` can introspect it. `__get__` exists only for
+type checkers.
 """
 
 from __future__ import annotations
@@ -121,7 +122,7 @@ class sync_or_async(_TwoFunctions, Generic[S, P, T]):  # noqa: N801 - it is used
 
 
 class sync_or_async_iterator(_TwoFunctions, Generic[S, P, T]):  # noqa: N801 - it is used as a decorator
-    """Decorator for an asynchronous generator method: a plain iterator on a `SyncMixin`."""
+    """Decorator for an asynchronous generator method, which returns an ordinary iterator on a `SyncMixin`."""
 
     def __init__(self, function: Callable[Concatenate[S, P], AsyncIterator[T]]) -> None:
         super().__init__(_wrap_result(function, iterate_sync), function)
@@ -187,7 +188,7 @@ class PendingResource(Coroutine[Any, Any, AsyncT], Generic[AsyncT]):
         return self._coroutine.__await__()
 
     def send(self, value: Any, /) -> Any:
-        """Continue the coroutine; asyncio's tasks call this."""
+        """Resume the coroutine. asyncio tasks call this method."""
         return self._coroutine.send(value)
 
     def throw(self, *error: Any) -> Any:
@@ -195,7 +196,7 @@ class PendingResource(Coroutine[Any, Any, AsyncT], Generic[AsyncT]):
         return self._coroutine.throw(*error)
 
     def close(self) -> None:
-        """End the coroutine."""
+        """Close the coroutine."""
         self._coroutine.close()
 
     async def __aenter__(self) -> AsyncT:

@@ -34,12 +34,12 @@ Request = TypeVar("Request", bound="Message")
 Response = TypeVar("Response", bound="Message")
 T = TypeVar("T")
 
-# `wait_lost` and `close` return after the callbacks, unless one takes longer than this.
+# Maximum time for which `wait_lost` and `close` wait for a running callback.
 CALLBACK_WAIT_S: Final = 0.1
 
 
 class SyncStream(Generic[Request, Response]):
-    """A blocking call with a stream of requests and a stream of responses."""
+    """A blocking bidirectional streaming RPC."""
 
     def __init__(
         self,
@@ -74,9 +74,9 @@ class SyncStream(Generic[Request, Response]):
     def cancel(self) -> None:
         if hasattr(self._call, "cancel"):
             self._call.cancel()
-        else:  # an interceptor's generator; grpcio cancels a call whose requests raise an exception
+        else:  # an interceptor returned a generator; raising in the request iterator cancels the RPC
             self._must_abort = True
-        # grpcio's thread still waits for the next request. None ends it.
+        # None stops grpcio's thread, which is still waiting for the next request.
         self._outgoing.put(None)
         forks.running_calls.discard(self)
         self._on_cancel()
@@ -105,20 +105,20 @@ class SyncTransport:
         self._settings = settings
         self._routes = Routes(settings)
         self._retired: list[grpc.Channel] = []
-        """Channels that get no new calls. Their streams go on."""
+        """Replaced channels. They get no new RPCs, but their open streams continue."""
         self._channels: dict[Endpoint, grpc.Channel] = {}
         self._methods: dict[tuple[str, Any], Any] = {}
-        """By the endpoint's text, which is quicker to hash than the endpoint, and the RPC."""
+        """Cached stubs by endpoint text and RPC. The text is faster to hash than the `Endpoint`."""
         self._calls: dict[object, str] = {}
-        """For each call in progress, the text of its endpoint."""
+        """The endpoint text of each RPC in progress, by call id."""
         self._closing = threading.Event()
         self._lock = forks.new_lock()
         self._callbacks: dict[threading.Thread, float] = {}
-        """The threads that run callbacks, and the time until which others wait for each."""
+        """The threads that run callbacks, each with the deadline for joining it."""
         forks.register(self)
 
     def after_fork(self) -> None:
-        """Leave the parent's channels alone. The next call opens a new one."""
+        """Abandon the parent's channels without closing them. The next RPC opens a new channel."""
         forks.abandon(*self._channels.values(), *self._retired, self._routes)
         self._routes, self._retired = Routes(self._settings), []
         self._channels, self._methods, self._callbacks, self._calls = {}, {}, {}, {}
@@ -225,7 +225,7 @@ class SyncTransport:
                 thread.join(max(deadline - time.monotonic(), 0.0))
 
     def close(self) -> None:
-        """Close all channels, which ends their calls."""
+        """Close all channels, which cancels their RPCs."""
         forks.reset_if_forked()
         run_sync(self.finish_callbacks())
         self._closing.set()
@@ -254,7 +254,7 @@ class SyncTransport:
                 self.run_in_background(self._close_after_calls(self._retired[-1], calls), "retire")
 
     async def _close_after_calls(self, channel: grpc.Channel, calls: list[object]) -> None:
-        """Close a retired channel once these calls have ended. It would otherwise reconnect forever."""
+        """Close a retired channel once these RPCs have ended. It would otherwise reconnect forever."""
         while not self._closing.is_set() and any(one in self._calls for one in calls):
             await self.sleep(RETIRE_S)
         with self._lock:
@@ -263,7 +263,7 @@ class SyncTransport:
                 channel.close()
 
     def _begin_call(self, endpoint: Endpoint) -> object:
-        """Return an id for `_end_call`. Call this before `_method`, so that the channel stays open."""
+        """Register an RPC and return its call id. Call before `_method`, so that its channel stays open."""
         forks.reset_if_forked()
         if time.monotonic() >= self._routes.check_at:
             self._retire_outdated()
@@ -282,7 +282,8 @@ class SyncTransport:
                     rpc.path,
                     request_serializer=rpc.request.SerializeToString,
                     response_deserializer=rpc.response.FromString,
-                    _registered_method=True,  # as generated stubs do; the path is prepared once
+                    # As in generated stubs, so that grpcio prepares the path only once
+                    _registered_method=True,
                 )
         return method
 
@@ -305,7 +306,7 @@ class SyncTransport:
 
 
 def _report_unprepared_gevent() -> None:
-    """Log the remedy if waiting for a stream is about to stop the whole program."""
+    """Log an error with the remedy if waiting for a stream would block all gevent greenlets."""
     monkey = sys.modules.get("gevent.monkey")
     if monkey and monkey.is_module_patched("threading") and "grpc.experimental.gevent" not in sys.modules:
         logging.getLogger("etcdpy.client").error(

@@ -1,7 +1,7 @@
-"""Caches the client's auth token. It is fetched once for all calls that need it at the same time.
+"""Caches the client's auth token. Concurrent RPCs that need a token share a single login.
 
-Checking a password costs the server tens of milliseconds, and when a token expires, all calls lose it at the
-same time.
+Checking a password costs the server tens of milliseconds, and an expired token makes all RPCs need a new one
+at the same time.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True, eq=False)
 class _Fetch:
-    """One request for a token, and its result if it failed."""
+    """One token request in progress, and its error if the password was rejected."""
 
     is_over: bool = False
     refusal: EtcdError | None = None
@@ -33,8 +33,8 @@ class TokenCache:
     """Caches a token until the server rejects it.
 
     Args:
-        transport: of the client.
-        fetch: requests a new token, until a deadline on the monotonic clock.
+        transport: the client's transport.
+        fetch: requests a new token. Its argument is a deadline on the monotonic clock.
     """
 
     def __init__(self, transport: Transport, fetch: Callable[[float | None], Awaitable[str]]) -> None:
@@ -46,7 +46,7 @@ class TokenCache:
         forks.register(self)
 
     def after_fork(self) -> None:
-        """Forget a request of the parent, whose response never arrives here."""
+        """Drop the parent's pending token request, whose response never reaches the child."""
         self._fetch = None
 
     @property
@@ -88,10 +88,10 @@ class TokenCache:
         return token
 
     async def _wait(self, fetch: _Fetch, deadline: float | None) -> None:
-        """Wait until another call has fetched the token.
+        """Wait until another caller's token request has finished.
 
-        A rejected password is an error for all waiting calls. After other errors each call tries again, since
-        the other one may only have had less time.
+        A rejected password fails all waiting callers. After any other error each caller tries again, because
+        the failed request may simply have had a shorter deadline.
         """
         left = None if deadline is None else max(deadline - time.monotonic(), 0.0)
         if not await self._changed.wait_for(lambda: fetch.is_over, left):

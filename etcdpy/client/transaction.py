@@ -1,8 +1,8 @@
-"""Read-modify-write of several keys: a function that is run again if another client has changed the keys.
+"""Optimistic read-modify-write transactions: a function is run again if another client changed its keys.
 
-All reads of one attempt see the same revision. Its writes are collected and sent as one etcd transaction, on
-the condition that no key that was read has changed since. If the condition fails, the function runs again.
-Nothing was written then. An error of the commit is raised, because its outcome may be unknown.
+All reads of one attempt see the same revision. The writes are buffered and sent as one etcd transaction, on
+the condition that no key that was read has changed since. If the condition fails, nothing is written and the
+function runs again. A commit that fails with an error is not retried, because its outcome may be unknown.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ ATTEMPTS_MAX = 100
 
 
 class BaseTransaction:
-    """Common part of `Transaction` and `AsyncTransaction`: one attempt."""
+    """Base class of `Transaction` and `AsyncTransaction`: the reads and writes of one attempt."""
 
     def __init__(self, client: Calls) -> None:
         self._client = client

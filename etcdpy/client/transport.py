@@ -1,6 +1,6 @@
-"""Interface of the client's transports, which make each call once, at a given endpoint.
+"""Interface of the client's transports, which send each RPC once, to a given endpoint.
 
-`SyncTransport` blocks the calling thread, `AsyncTransport` suspends a task. The other modules of the client
+`SyncTransport` blocks the calling thread, and `AsyncTransport` suspends a task. The client's other modules
 use only this interface, so they work with both.
 """
 
@@ -27,14 +27,14 @@ Received = TypeVar("Received", bound="Message", covariant=True)
 
 
 class Stream(Protocol[Sent, Received]):
-    """A call with a stream of requests and a stream of responses."""
+    """A bidirectional streaming RPC."""
 
     def send(self, request: Sent) -> None:
         """Queue a request without waiting."""
         ...
 
     def responses(self) -> AsyncIterator[Received]:
-        """Iterate until the call ends. Raises `grpc.RpcError` if it ends with an error."""
+        """Iterate over the responses until the RPC ends. Raises `grpc.RpcError` if it fails."""
         ...
 
     def cancel(self) -> None: ...
@@ -48,19 +48,19 @@ class Condition(Protocol):
         ...
 
     async def wait_for(self, is_true: Callable[[], bool], timeout: float | None) -> bool:
-        """Wait at most `timeout` seconds until `is_true`, which is called with the lock held, returns True.
+        """Wait at most `timeout` seconds until `is_true` returns True. It is called with the lock held.
 
         Returns:
-            Whether it did in time.
+            False on timeout.
         """
         ...
 
 
 class Transport(Protocol):
-    """Makes each call once, at a given endpoint. Failures are raised as `grpc.RpcError`."""
+    """Sends each RPC once, to a given endpoint. Failures are raised as `grpc.RpcError`."""
 
     on_channel: Callable[[], None] | None
-    """Called when a channel was opened; so also at the first call after a fork."""
+    """Called whenever a channel is opened, which includes the first RPC after a fork."""
 
     async def send(
         self,
@@ -81,7 +81,7 @@ class Transport(Protocol):
         timeout: float | None,
         metadata: Metadata,
     ) -> AsyncIterator[Response]:
-        """Send one request and iterate over the responses. Closing the iterator ends the call."""
+        """Send one request and iterate over the responses. Closing the iterator cancels the RPC."""
         ...
 
     async def open_stream(
@@ -95,29 +95,29 @@ class Transport(Protocol):
         ...
 
     def retire(self, endpoint: Endpoint) -> None:
-        """Stop dialing an endpoint that is no longer in use. Its running calls go on."""
+        """Stop connecting to an endpoint that is no longer in use. Its running RPCs continue."""
         ...
 
     async def sleep(self, seconds: float) -> None: ...
 
     async def run_blocking(self, job: Callable[[], T]) -> T:
-        """Run a function that blocks; with asyncio, in a thread."""
+        """Run a blocking function. The asyncio transport runs it in a thread."""
         ...
 
     def run_in_background(self, coroutine: Coroutine[Any, Any, None], name: str) -> None:
-        """Run a coroutine in the background, in a thread or a task of its own."""
+        """Run a coroutine in the background, in its own thread or task."""
         ...
 
     async def run_shielded(self, coroutine: Coroutine[Any, Any, None], wait_s: float | None = None) -> None:
-        """Run a coroutine that continues if the calling task is cancelled, or has waited for `wait_s`."""
+        """Run a coroutine and wait up to `wait_s` for it. It continues even if the caller is cancelled."""
         ...
 
     def start_callback(self, callback: Callable[[], object]) -> None:
-        """Run a user's callback apart from the client's own work, and log its exception."""
+        """Run a user's callback outside the client's own coroutines, and log any exception."""
         ...
 
     async def finish_callbacks(self) -> None:
-        """Give the callbacks that were started a moment to return."""
+        """Wait briefly for started callbacks to return."""
         ...
 
     def new_lock(self) -> AbstractContextManager[object]:

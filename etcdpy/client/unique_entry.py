@@ -1,9 +1,9 @@
-"""The keys of semaphores and work queues in the waiting line. Each entry has a key of its own.
+"""The waiting-line keys of semaphores and work queues. Each entry has a unique key.
 
-All keys of such a recipe begin with its name and its kind, such as `jobs.queue/`. Below that are:
+All keys of such a recipe begin with its name and its kind, such as `jobs.queue/`. Below that prefix are:
 
     line/ENTRY    the waiting line
-    left/ENTRY    forbids a delayed write of `line/ENTRY`; it ends with the entry's lease
+    left/ENTRY    blocks a delayed write of `line/ENTRY`; it expires with the entry's lease
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _KINDS: Final = (b".semaphore/", b".queue/")
 
 
 def recipe_prefix(name: Key, kind: Literal["semaphore", "queue"]) -> bytes:
-    """Return the prefix of a recipe's keys, which no other name's prefix begins with. Raises ValueError."""
+    """Return a recipe's key prefix, which cannot overlap with that of another name. Raises ValueError."""
     start = as_bytes(name)
     if not start:
         raise ValueError(f"the name of a {kind} is empty")
@@ -35,15 +35,15 @@ def recipe_prefix(name: Key, kind: Literal["semaphore", "queue"]) -> bytes:
 
 
 class UniqueEntry(LineEntry):
-    """An entry whose key no other entry has, so that one lease can have several entries in the line."""
+    """A line entry with a unique key, so that one lease can have several entries in the same line."""
 
     def __init__(self, client: LineCalls, base: bytes, ttl: int, lease: Lease | AsyncLease | None) -> None:
         super().__init__(client, base.rpartition(b".")[0], base + b"line/", ttl, lease)
         self._base = base
 
     def _new_entry_name(self) -> bytes:
-        # The time puts the keys of neighbours in the line next to each other, so that a watch of them covers
-        # few other keys. A wrong clock only causes needless events.
+        # The timestamp sorts neighbours in the line next to each other, so that a watch on them covers few
+        # other keys. A wrong clock only causes unnecessary events.
         return b"%016x-%s" % (time.time_ns(), os.urandom(8).hex().encode())
 
     def _left_key(self, claim: Claim) -> bytes:
@@ -54,19 +54,20 @@ class UniqueEntry(LineEntry):
         await self._create_key(claim, value, compare.missing(self._left_key(claim)))
 
     async def _delete_key(self, claim: Claim) -> None:
-        # Repeatable: each deletion compares the claim's revision, or has a key that no later claim gets.
+        # Safe to retry: each deletion either checks the claim's revision or names a key that is never reused.
         request = op.txn((), self._deletions(claim)).request
         try:
             await self._client._send(rpcs.TXN, request, repeatable=True, writes=True)
         except LeaseNotFound:
-            pass  # the keys have ended with it
+            pass  # the keys expired with the lease
 
     def _deletions(self, claim: Claim) -> list[op.KeyOperation[object]]:
-        """Return the operations that remove a claim whose lease lives on."""
+        """Return the operations that remove a claim without revoking its lease."""
         assert claim.lease is not None
         if claim.is_write_uncertain:
-            # A member that was frozen may still apply the write. Nobody would delete that key.
+            # A frozen member may still apply the write, and nobody would delete that key. The `left` key
+            # blocks it.
             return [op.delete(claim.key), op.put(self._left_key(claim), b"", lease=claim.lease.id)]
-        if not claim.revision:  # the write has failed, so no later claim gets the same key
+        if not claim.revision:  # the write failed, so no later claim reuses this key
             return [op.delete(claim.key)]
         return [op.txn(claim.key_exists, op.delete(claim.key))]

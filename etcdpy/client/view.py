@@ -30,15 +30,15 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 D = TypeVar("D")
 _Copies = dict[object, tuple["ViewSnapshot[Any, Any]", list[Any]]]
-"""By call site, the copies in progress: the snapshot, and the remaining keys in reverse order."""
+"""The `dict(view)` copies in progress, by call site: a snapshot and its remaining keys in reverse order."""
 
 
 class _CopyableKeys(KeysView[K]):
-    """The keys of a snapshot, which let a copy of the view read all its values from that snapshot.
+    """A snapshot's keys. They make `dict(view)` and `{**view}` read all values from that same snapshot.
 
-    `dict(view)` and `{**view}` call `keys`, iterate over the result and look up each key. A program that does
-    the same by itself must get current values. Only the call site tells them apart: a copy does all of it
-    within one instruction of its caller.
+    Both call `keys`, iterate over the result and look up each key. A program that does the same in its own
+    loop must get current values instead. Only the call site distinguishes the two cases: a copy runs entirely
+    within one bytecode instruction of its caller.
     """
 
     __slots__ = ("_copies", "_site", "_snapshot")
@@ -54,10 +54,10 @@ class _CopyableKeys(KeysView[K]):
 
 
 class BaseView(Mapping[Any, T], Generic[T, K]):
-    """Common part of `View` and `AsyncView`. Reads are local, and any thread may make them.
+    """Base class of `View` and `AsyncView`. Reads are local and are safe from any thread.
 
-    Each read, iteration or copy sees one revision; `snapshot` serves several reads. Look-ups accept bytes
-    and text. Decoded values are shared between all readers, so do not change them.
+    Each read, iteration or copy sees one revision; use `snapshot` for several reads at the same revision.
+    Look-ups accept bytes and text. Decoded values are shared between all readers, so do not modify them.
     """
 
     def __init__(
@@ -86,29 +86,29 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
         self._copies: _Copies = {}
 
     def snapshot(self) -> ViewSnapshot[T, K]:
-        """Return the current contents as a mapping that never changes. Nothing is copied."""
+        """Return the current contents as an immutable mapping, without copying them."""
         self._follower.resume_if_forked()
         return self._follower.snapshot
 
     @property
     def revision(self) -> int:
-        """The revision of the contents. It goes back if the cluster is restored from a backup."""
+        """The revision of the contents. It can decrease if the cluster is restored from a backup."""
         return self.snapshot().revision
 
     @property
     def errors(self) -> dict[K, Exception]:
-        """The keys for whose stored values `decode` has failed, each with its exception."""
+        """The keys whose values `decode` has rejected, each with its exception."""
         return self.snapshot().errors
 
     @property
     def is_connected(self) -> bool:
-        """Whether the view follows the cluster. If it does not, it keeps its contents and tries again."""
+        """Whether the view is following the cluster. If not, it keeps its contents and reconnects."""
         self._follower.resume_if_forked()
         return self._follower.is_connected
 
     @property
     def connection_error(self) -> EtcdError | None:
-        """Why the last connection, or the last attempt, has failed; None once the view is connected again."""
+        """The error of the last failed connection or attempt; None once the view has reconnected."""
         return self._follower.error
 
     @sync_or_async
@@ -116,11 +116,12 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
         """Wait until the view is connected and shows this revision or a later one.
 
         Args:
-            revision: such as `client.put(...).header.revision`. It need not have changed a key of the view.
-            timeout: seconds, None for no limit; the client's timeout by default.
+            revision: for example `client.put(...).header.revision`. It need not have changed a key of the
+                view.
+            timeout: seconds, or None for no limit. The default is the client's timeout.
 
         Raises:
-            TimeoutError: the time is over.
+            TimeoutError: the timeout has expired.
             Closed: the view or its client is closed.
         """
         given: object = revision
@@ -133,7 +134,7 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
 
     @sync_or_async
     async def wait_connected(self, timeout: Timeout = DEFAULT) -> None:
-        """Wait until the view is connected. The timeout and the errors are those of `wait_for_revision`."""
+        """Wait until the view is connected. See `wait_for_revision` for the timeout and the errors."""
         await self._follower.wait_for_revision(0, self._seconds(timeout))
 
     @overload
@@ -141,7 +142,7 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
     @overload
     def get(self, key: Key, /, default: D) -> T | D: ...
     def get(self, key: Key, /, default: object = None) -> object:
-        """Return the value of a key, or `default` if the view has none."""
+        """Return the value of a key, or `default` if the key is not in the view."""
         return self.snapshot().get(key, default)
 
     def keys(self) -> KeysView[K]:
@@ -201,10 +202,10 @@ class View(BaseView[T, K], SyncMixin):
     """A read-only mapping that follows the cluster. Leaving its `with` block closes it."""
 
     def changes(self, *, initial: bool = False) -> Changes[T, K]:
-        """Return an iterator over all changes from now on, as change sets.
+        """Return an iterator over all future changes, grouped into change sets.
 
         Args:
-            initial: begin with a change set that has a put for each present key, unless there is none.
+            initial: start with a change set that has a put for each existing key, unless the view is empty.
         """
         self._follower.resume_if_forked()
         return Changes(self._follower, initial=initial)
@@ -212,9 +213,9 @@ class View(BaseView[T, K], SyncMixin):
     def on_change(
         self, callback: Callable[[ChangeSet[T, K]], object], *, initial: bool = False
     ) -> Callable[[], None]:
-        """Call a function with each change set from now on, and return a function that ends these calls.
+        """Call a function with each future change set. Return a function that unsubscribes it.
 
-        Each callback has a thread of its own, so it may block. Its exceptions are logged.
+        Each callback runs in its own thread, so it may block. Its exceptions are logged.
 
         Args:
             initial: as for `changes`.
@@ -238,19 +239,19 @@ class AsyncView(BaseView[T, K], AsyncMixin):
     """A read-only mapping that follows the cluster. Leaving its `async with` block closes it."""
 
     def changes(self, *, initial: bool = False) -> AsyncChanges[T, K]:
-        """Return an asynchronous iterator over all changes from now on, as change sets.
+        """Return an asynchronous iterator over all future changes, grouped into change sets.
 
         Args:
-            initial: begin with a change set that has a put for each present key, unless there is none.
+            initial: start with a change set that has a put for each existing key, unless the view is empty.
         """
         return AsyncChanges(self._follower, initial=initial)
 
     def on_change(
         self, callback: Callable[[ChangeSet[T, K]], object], *, initial: bool = False
     ) -> Callable[[], None]:
-        """Call a function with each change set from now on, and return a function that ends these calls.
+        """Call a function with each future change set. Return a function that unsubscribes it.
 
-        Each callback has a task of its own. A coroutine function is awaited and may take its time; a plain
+        Each callback runs in its own task. A coroutine function is awaited and may be slow; an ordinary
         function must not block. Exceptions are logged.
 
         Args:
@@ -270,6 +271,6 @@ class AsyncView(BaseView[T, K], AsyncMixin):
 
 
 def _call_site() -> object:
-    """Return what identifies the instruction that has called our caller."""
+    """Return a value that identifies the frame and bytecode instruction two levels up the stack."""
     frame = sys._getframe(1).f_back
     return threading.get_ident() if frame is None else (id(frame), frame.f_code, frame.f_lasti)

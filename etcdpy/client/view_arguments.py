@@ -1,4 +1,4 @@
-"""Checks the arguments of views and of service discovery, so that a mistake fails at the call."""
+"""Validates the arguments of views and service discovery, so that mistakes raise in the caller."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def check_keys(keys: Keys) -> None:
-    """Raise TypeError or ValueError unless this is a key, or a range that can contain one."""
+    """Raise TypeError or ValueError unless `keys` is a key or a non-empty range."""
     given: object = keys
     if not isinstance(given, str | bytes | KeyRange):
         raise TypeError(f'a view needs a key or a range, such as prefix("app/"), not {type(keys).__name__}')
@@ -24,7 +24,7 @@ def check_keys(keys: Keys) -> None:
 
 
 def check_function(name: str, function: object, argument: str) -> None:
-    """Raise TypeError unless a function can be called with one argument, which `argument` describes."""
+    """Raise TypeError unless `function` accepts one argument. `argument` describes it in the message."""
     if not callable(function):
         raise TypeError(f"`{name}` is a function, not {type(function).__name__}")
     try:
@@ -36,7 +36,7 @@ def check_function(name: str, function: object, argument: str) -> None:
 
 
 def checked_name(name: str, given: object) -> bytes:
-    """Return a part of a key as bytes. Raises TypeError or ValueError."""
+    """Return a non-empty key component as bytes. Raises TypeError or ValueError."""
     if not isinstance(given, str | bytes):
         raise TypeError(f"`{name}` is str or bytes, not {type(given).__name__}")
     if not given:

@@ -1,4 +1,4 @@
-"""The methods `view`, `discover` and `register` of the clients. Their modules are imported on first use."""
+"""The clients' `view`, `discover` and `register` methods, which import their modules on first use."""
 
 from __future__ import annotations
 
@@ -64,9 +64,10 @@ class SyncViewCalls(LeaseCalls):
 
         Args:
             keys: the result of `prefix`, `between` or `from_key`, or a single key.
-            decode: turns each stored value into what the view returns, such as `json.loads`. If it raises an
-                exception, that key is missing from the view and is listed in `errors`.
-            keep_last_good: such a key keeps the value that this view had for it, and is still in `errors`.
+            decode: converts each stored value, for example `json.loads`. If it raises an exception, that key
+                is missing from the view and is listed in `errors`.
+            keep_last_good: if `decode` fails, keep the key's previous value. The key is still listed in
+                `errors`.
             text_keys: return keys as `str`. Bytes that are not UTF-8 become surrogates, as in file names.
 
         Raises:
@@ -78,7 +79,7 @@ class SyncViewCalls(LeaseCalls):
         return run_sync(View(self, keys, decode, keep_last_good, text_keys)._open())
 
     def discover(self, service: Key) -> Service:
-        """Return a view of the instances of a service, also of those that Go programs have registered.
+        """Return a view of a service's instances, including instances registered by Go programs.
 
         Raises:
             EtcdError: as for `view`.
@@ -99,10 +100,10 @@ class SyncViewCalls(LeaseCalls):
         """Register an address of a service, and register it again whenever its lease or its key is lost.
 
         Args:
-            service: its name, which is the target in Go's `naming/endpoints`.
-            address: where this instance serves, usually `host:port`.
+            service: the name of the service, which Go's `naming/endpoints` calls the target.
+            address: the address of this instance, usually `host:port`.
             metadata: any JSON value.
-            name: the key is `service/name`; the address by default.
+            name: the last part of the key `service/name`. The default is the address.
             ttl: seconds after which the address disappears if this process has died.
 
         Raises:

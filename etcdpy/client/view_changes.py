@@ -1,7 +1,7 @@
-"""Reports the changes of a view to iterators and callbacks, each at its own pace.
+"""Delivers the changes of a view to iterators and callbacks, each at its own pace.
 
-The view never waits for a reader. It keeps a backlog for each one, up to a limit. Beyond that it keeps only
-the snapshot that the reader saw last, and the reader gets the differences from it.
+The view never waits for a reader. It keeps a bounded backlog for each one. If the backlog overflows, the view
+keeps only the snapshot that the reader saw last, and the reader gets the differences from that snapshot.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# The stored size of the changes that one reader may be behind: about 30,000 small ones.
+# Maximum size of one reader's backlog: about 30,000 small changes.
 BACKLOG_BYTES_MAX: Final = 16 << 20
 _CHANGE_OVERHEAD_BYTES: Final = 500
 
@@ -39,10 +39,11 @@ class Change(Generic[T, K]):
     Attributes:
         type: "invalid" means that the new value cannot be decoded. The key is then missing from the view,
             unless the view keeps its last good value.
-        value: the value that the view has now; None if it has none.
-        previous: the value that the view had before; None if it had none.
-        revision: of the write. For a deletion that the view has not seen itself, that of the change set.
-        error: for "invalid", the exception that `decode` has raised.
+        value: the key's value in the view after the change, or None.
+        previous: the key's value in the view before the change, or None.
+        revision: the revision of the write. For a deletion that was found by comparing snapshots, the
+            revision of the change set.
+        error: for "invalid", the exception that `decode` raised.
     """
 
     type: Literal["put", "delete", "invalid"]
@@ -58,7 +59,8 @@ class ChangeSet(Generic[T, K]):
     """All changes since the previous change set: one or more whole transactions. Iterating yields them.
 
     Attributes:
-        changes: oldest first. After a reconnection, or for a reader far behind, only the last of each key.
+        changes: the changes, oldest first. After a reconnection or a backlog overflow, only the last change
+            of each key.
         snapshot: the contents of the view after these changes.
     """
 
@@ -67,7 +69,7 @@ class ChangeSet(Generic[T, K]):
 
     @property
     def revision(self) -> int:
-        """The revision of `snapshot`. It is lower than before if the cluster was restored from a backup."""
+        """The revision of `snapshot`. It can decrease if the cluster is restored from a backup."""
         return self.snapshot.revision
 
     def __iter__(self) -> Iterator[Change[T, K]]:
@@ -75,7 +77,7 @@ class ChangeSet(Generic[T, K]):
 
 
 class BaseChanges(Generic[T, K]):
-    """Common part of `Changes` and `AsyncChanges`."""
+    """Base class of `Changes` and `AsyncChanges`."""
 
     def __init__(self, follower: Follower, *, initial: bool) -> None:
         self._follower = follower
@@ -84,13 +86,13 @@ class BaseChanges(Generic[T, K]):
             follower.check_open()
             self._seen: ViewSnapshot[T, K] = snapshot_of(0, {}) if initial else follower.snapshot
             self._backlog: list[Transition] | None = None if initial else []
-            """What has changed since `_seen`; None if that has to be found by comparing the snapshots."""
+            """The changes since `_seen`; None if they must be computed by comparing snapshots."""
             self._backlog_bytes = 0
             follower.readers.add(self)
 
     @sync_or_async
     async def next(self, timeout: float | None = None) -> ChangeSet[T, K]:
-        """Wait for changes, and return all that were not returned yet.
+        """Wait for changes, and return all changes since the previous call.
 
         Raises:
             TimeoutError: nothing has changed within `timeout` seconds.
@@ -99,7 +101,7 @@ class BaseChanges(Generic[T, K]):
         return await self._next(checked_timeout(timeout))
 
     def _add(self, transitions: list[Transition] | None, size_bytes: int) -> None:
-        """Add to the backlog; None stands for unknown changes. The follower's lock must be held."""
+        """Append to the backlog; None means that the changes are unknown. Needs the follower's lock."""
         self._backlog_bytes += size_bytes
         if transitions is None or self._backlog is None or self._backlog_bytes > BACKLOG_BYTES_MAX:
             self._backlog = None
@@ -118,7 +120,7 @@ class BaseChanges(Generic[T, K]):
         return found
 
     async def _next_or_none(self) -> ChangeSet[T, K] | None:
-        """Return the next change set, None after the user has closed this iterator or its view."""
+        """Return the next change set, or None once the user has closed this iterator or its view."""
         try:
             return await self._next(None)
         except Closed:
@@ -211,7 +213,7 @@ class AsyncChanges(BaseChanges[T, K], AsyncMixin):
 
 
 def backlog_bytes(transitions: list[Transition]) -> int:
-    """Return about how much memory these transitions occupy in a backlog."""
+    """Estimate the memory that these transitions occupy in a backlog."""
     old_bytes = sum(len(old.stored) for old, _, _ in transitions if old is not None)
     return old_bytes + _CHANGE_OVERHEAD_BYTES * len(transitions)
 

@@ -1,4 +1,4 @@
-"""Keeps the snapshot of a view current: runs one session after the other, and applies what they read."""
+"""Keeps a view's snapshot current: runs one session after another, and applies their keys and events."""
 
 from __future__ import annotations
 
@@ -36,31 +36,31 @@ if TYPE_CHECKING:
     from etcdpy.client.view_snapshot import Transition, ViewSnapshot
     from etcdpy.client.watch_stream import ReceivedBatch
 
-# Other tasks of the event loop get a turn after so many keys were decoded.
+# Yield to the event loop after decoding this many keys.
 KEYS_PER_TURN: Final = 2000
-# If events follow each other within the first time, they are collected for the second. Waking the view and
-# its readers for each one would cost more than receiving it.
+# If events arrive less than `BUSY_GAP_S` apart, batch them for `BUSY_PAUSE_S`. Waking the view and its
+# readers for each event would cost more than receiving it.
 BUSY_GAP_S: Final = 0.001
 BUSY_PAUSE_S: Final = 0.005
-# While somebody waits for a revision, progress is requested after pauses that double from this one.
+# Initial interval between progress requests while a caller waits for a revision. It doubles each time.
 PROGRESS_PAUSE_S_MIN: Final = 0.01
-# If the revision has not moved for this long although somebody waits, the keys are listed again.
+# Reload all keys if a caller waits for a revision and the view makes no progress for this long.
 STALL_S: Final = 1.0
-# The pause after an error that is unlikely to end soon, such as a missing permission.
+# Retry delay after an error that is likely to persist, such as a missing permission.
 REFUSAL_PAUSE_S: Final = 2.0
 
 _log: Final = logging.getLogger("etcdpy.client")
 
 
 class Follower:
-    """The state of a view, and the background coroutine that changes it.
+    """The state of a view, and the background coroutine that updates it.
 
     Attributes:
         snapshot: the current contents. It is replaced as a whole, so any thread may read it without the lock.
         error: why the view is not connected.
         changed: notified after every change of the state.
-        readers: receive the changes. One that its user has dropped disappears.
-        callbacks: the readers that run a callback.
+        readers: the iterators that receive changes, held by weak references.
+        callbacks: the callback of each reader that has one.
     """
 
     def __init__(
@@ -92,27 +92,27 @@ class Follower:
         """Whether the snapshot comes from the current session."""
         self._is_running = self._is_forked = False
         self._awaited: list[int] = []
-        """The revisions for which somebody waits."""
+        """The revisions that callers are waiting for."""
         self._load_steps = self._load_steps_max = 0
         self._undecodable: list[Entry] = []
         forks.register(self)
 
     @property
     def lock(self) -> AbstractContextManager[object]:
-        """The lock for everything but `snapshot`."""
+        """The lock that protects all state except `snapshot`."""
         forks.reset_if_forked()
         return self._lock
 
     @property
     def is_connected(self) -> bool:
-        """Whether the snapshot was checked against the store over a stream that still works."""
+        """Whether the snapshot was loaded in the current session, and that session's watch is alive."""
         session = self._session
         return session is not None and self._is_loaded and session.is_alive and not self._caller.is_closed
 
     # Methods for views and their readers.
 
     async def start(self, timeout: float | None) -> None:
-        """Start following, and wait for the first snapshot. `timeout` applies to each step of a long list."""
+        """Start following, and wait for the first snapshot. `timeout` applies to each step of the load."""
         if self._caller.is_closed:
             raise Closed("the client is closed")
         self._run_in_background()
@@ -160,12 +160,12 @@ class Follower:
     def start_callback(
         self, reader: BaseChanges[Any, Any], callback: Callable[[ChangeSet[Any, Any]], object]
     ) -> None:
-        """Run a callback for each change set of a reader, in a thread or task of its own."""
+        """Run a callback for each change set of a reader, in its own thread or task."""
         self.callbacks[reader] = callback
         self._caller.transport.run_in_background(reader._run_callback(callback), "view-callback")
 
     def check_open(self) -> None:
-        """Raise the reason if the view has ended."""
+        """If the view has ended, raise the error that ended it."""
         if self.has_ended:
             assert self.error is not None, "`_end` sets it"
             raise self.error.with_traceback(None)
@@ -178,17 +178,17 @@ class Follower:
     # Forks.
 
     def after_fork(self) -> None:
-        """Forget the parent's session. Starting threads is not safe yet, so `resume_if_forked` does that."""
+        """Drop the parent's session. `resume_if_forked` starts the threads, which is not safe here."""
         self._session, self._is_loaded, self._is_running, self._awaited = None, False, False, []
         for reader in self.readers:
-            reader._add(None, 0)  # the parent may have been between the snapshot and the backlogs
+            reader._add(None, 0)  # the fork may have come between updating the snapshot and the backlogs
         if not self._is_async:
             self._is_forked = True
         elif not self.has_ended:
             self.has_ended, self.error = True, ForkError("the view belongs to the parent process")
 
     def resume_if_forked(self) -> None:
-        """In a new child process, start following again, and wait a moment for current contents."""
+        """After a fork, start following again and wait up to `dial_timeout` for current contents."""
         forks.reset_if_forked()
         if not self._is_forked:
             return
@@ -222,7 +222,8 @@ class Follower:
             began = time.monotonic()
             error = await self._run_session()
             if self.error is None and time.monotonic() - began > STALL_S:
-                backoff.reset()  # not after a brief session, or a flapping member would get a flood of lists
+                # Only after a long session, or a flapping member would be flooded with reloads
+                backoff.reset()
             self._handle_failure(error)
             if self._is_needed():
                 await self._caller.transport.sleep(
@@ -233,7 +234,7 @@ class Follower:
         return not self.has_ended and not self._caller.is_closed
 
     def _handle_failure(self, error: EtcdError) -> None:
-        """Record why a session has ended. Once a view has had contents, it never gives up."""
+        """Record why a session ended. A view that has been loaded once keeps retrying."""
         with self.lock:
             if not self._is_needed():
                 return
@@ -255,7 +256,7 @@ class Follower:
             if session is not None and is_stream_interrupted(error) and self._is_needed():
                 self._caller.mark_failed(session.stream.endpoint)
             return error
-        except (OSError, RuntimeError) as cause:  # a file of TLS cannot be used, or no thread can be started
+        except (OSError, RuntimeError) as cause:  # a TLS file is unusable, or no thread can be started
             return FailedPrecondition(str(cause), grpc.StatusCode.FAILED_PRECONDITION)
         finally:
             self._is_loaded = False
@@ -269,7 +270,7 @@ class Follower:
             return self._session
 
     async def _load(self, session: Session) -> None:
-        """Replace the snapshot with what the store has now. Only values that differ are decoded."""
+        """Reload the snapshot from the store. Only changed values are decoded."""
         pages = await session.read_all(self._count_load_step)
         revision = pages[0].header.revision
         old = self.snapshot._entries()
@@ -293,7 +294,7 @@ class Follower:
         self._load_steps_max = max(self._load_steps_max, self._load_steps)
 
     async def _follow(self, session: Session) -> NoReturn:
-        """Apply events, check the member from time to time, and catch up with awaited revisions."""
+        """Apply events, check the member periodically, and catch up with awaited revisions."""
         check_at = time.monotonic() + session.check_interval_s
         while True:
             if self._is_behind():
@@ -311,12 +312,12 @@ class Follower:
                 check_at = time.monotonic() + session.check_interval_s
 
     def _is_behind(self, limit: float = math.inf) -> bool:
-        """Return whether somebody waits for a revision, up to `limit`, that the view has not reached."""
+        """Return whether a caller waits for a revision, at most `limit`, that the view has not reached."""
         revision = self.snapshot.revision
         return any(revision < awaited <= limit for awaited in self._awaited.copy())
 
     async def _catch_up(self, session: Session) -> None:
-        """Move to a later revision, even if no key of the view has changed."""
+        """Advance to a later revision, even if no key of the view has changed."""
         revision, pause_s = self.snapshot.revision, PROGRESS_PAUSE_S_MIN
         stalled_at = time.monotonic() + STALL_S
         while (left_s := stalled_at - time.monotonic()) > 0:
@@ -327,14 +328,14 @@ class Follower:
                 if self.snapshot.revision > revision or not self._is_behind():
                     return
             pause_s *= 2
-        # Old releases of etcd and its proxy report no progress that we can use.
+        # Old etcd releases and etcd's gRPC proxy send no usable progress notifications, so reload instead.
         cluster_revision = await session.check_member()
         await self._apply(await session.next_batches(0))
         if self.snapshot.revision == revision and self._is_behind(cluster_revision):
             await self._load(session)
 
     async def _apply(self, batches: list[ReceivedBatch]) -> None:
-        """Publish one snapshot with all these batches. Events that the list has covered are skipped."""
+        """Apply these batches and publish one snapshot. Events that the snapshot already has are skipped."""
         known = self.snapshot.revision
         revision = max((batch.revision for batch in batches), default=0)
         if revision <= known:
@@ -364,7 +365,7 @@ class Follower:
             entry.value = kv.value if self._decode is None else self._decode(kv.value)
             entry.has_value = True
         except Exception as error:  # noqa: BLE001 - the user's function; the error is reported with the key
-            # The traceback would keep the frames of this class alive, and all that they refer to.
+            # Drop the traceback, which would keep our stack frames and everything they reference alive.
             entry.error = error.with_traceback(None)
             self._undecodable.append(entry)
             if self._keep_last_good and (previous := find_previous(key)) is not None:
@@ -372,7 +373,7 @@ class Follower:
         return entry
 
     def _publish(self, snapshot: ViewSnapshot[Any, Any], transitions: list[Transition] | None) -> None:
-        """Make a snapshot the current one. Without `transitions`, readers compare it with their last."""
+        """Publish a snapshot. If `transitions` is None, each reader diffs it against the last one it saw."""
         if self._undecodable:
             first, others = self._undecodable[0], len(self._undecodable) - 1
             more = f" (and {others} more)" if others else ""
@@ -400,5 +401,5 @@ class Follower:
 
 
 def _is_temporary(error: EtcdError) -> bool:
-    """Return whether a session that starts at once is likely to succeed."""
+    """Return whether an immediate retry is likely to succeed after this error."""
     return is_stream_interrupted(error) or isinstance(error, OutOfRange)

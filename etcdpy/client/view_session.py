@@ -1,9 +1,9 @@
-"""One connection of a view to the cluster: a watch on one stream, and the list that it continues.
+"""One connection of a view to the cluster: an initial read of all keys, and a watch on one stream.
 
-A watch that resumed on another stream could continue another history, because the cluster may have been
-restored from a backup meanwhile; revisions do not show that. A session therefore ends with its stream, and
-the next one lists all keys again. The watch is created before the list, so there is no gap between them that
-a compaction could hit.
+A watch that resumed on another stream could continue in a different history, because the cluster may have
+been restored from a backup meanwhile, and revisions do not reveal that. A session therefore ends with its
+stream, and the next session reads all keys again. The watch is created before the read, so no compaction can
+remove events between the two.
 """
 
 from __future__ import annotations
@@ -46,10 +46,10 @@ if TYPE_CHECKING:
 FIRST_PAGE_KEYS: Final = 100
 PAGE_KEYS_MAX: Final = 20_000
 PAGE_BYTES: Final = 4 << 20
-# From these patch releases on, the response to a progress request never overtakes events.
+# The first etcd patch releases in which a requested progress notification never overtakes events.
 _ORDERED_PROGRESS_SINCE: Final = {(3, 4): 31, (3, 5): 13}
 _CHECK_INTERVAL_S_MIN: Final = 0.05
-# Events that are older than this end the session. A new list is quicker than a backlog that keeps growing.
+# End the session if events lag by more than this. Reloading is faster than following a growing backlog.
 LAG_S_MAX: Final = 2.0
 # Keys per comparison with the store. The member reads each of them, so a larger view is compared in slices.
 COMPARISON_KEYS_MAX: Final = 2500
@@ -59,13 +59,13 @@ COMPARISON_PAUSE_S_MAX: Final = 60.0
 
 
 class ViewStream(WatchStream):
-    """The stream of one view. Its watches end when it breaks, instead of resuming on the next stream.
+    """The watch stream of one view. If it breaks, its watches end instead of resuming on a new stream.
 
-    A view has a stream of its own, since a member answers a progress request only if no watch of the stream
-    is behind, and the answer goes to all of them.
+    Each view has its own stream, because a member answers a progress request only if no watch on the stream
+    is lagging, and the answer goes to all of them.
 
     Attributes:
-        endpoint: where the stream was opened last.
+        endpoint: the endpoint at which the stream was last opened.
     """
 
     def __init__(self, caller: Caller) -> None:
@@ -76,7 +76,7 @@ class ViewStream(WatchStream):
         self.endpoint = target
         try:
             error = await super()._run_stream(target, backoff)
-        except OSError as cause:  # a file of TLS cannot be used
+        except OSError as cause:  # a TLS file is unusable
             error = FailedPrecondition(str(cause), grpc.StatusCode.FAILED_PRECONDITION)
         with self.lock:
             if any(watch.was_created for watch in self._watches):
@@ -85,10 +85,10 @@ class ViewStream(WatchStream):
 
 
 class Session:
-    """The requests of a view between two failures. Each coroutine raises EtcdError if the session is over.
+    """A view's requests from one connection until its failure. Coroutines raise EtcdError once it has ended.
 
     Args:
-        stream: a new stream, which the session closes at its end.
+        stream: a new stream, which the session closes when it ends.
     """
 
     def __init__(self, stream: ViewStream, keys: Keys) -> None:
@@ -103,11 +103,11 @@ class Session:
         self._newest = pb.ResponseHeader()
         """The cluster's id, and the highest term and revision that the member has reported."""
         self._due = (0, math.inf)
-        """A revision that the cluster has reported, and the time by which its events are due."""
+        """A revision that the cluster has reported, and the deadline for the events up to it."""
         self._is_before_due = False
-        """Whether the last events were older than that revision."""
+        """Whether the newest received events precede the revision in `_due`."""
         self._changed_revision = 0
-        """The revision of the list or of the last event. Progress notifications do not count."""
+        """The revision of the last full read or event. Progress notifications do not count."""
         self._has_new_events = False
         self._compared_revision = 0
         self._compare_at = 0.0
@@ -131,11 +131,12 @@ class Session:
         self._newest.CopyFrom(await self._wait_created(self._watch))
 
     async def read_all(self, on_page: Callable[[], None]) -> list[pb.RangeResponse]:
-        """Return all keys as pages, at the revision of the first. The watch has all later changes."""
+        """Read all keys in pages, at the first page's revision. The watch delivers all later changes."""
         boost = 1
         while (pages := await self._read_pages(boost, on_page)) is None:
-            boost *= 8  # one page cannot be interrupted by a compaction, so this ends
-        # If the stream still works, no restore has happened since it was opened, nor between two pages.
+            boost *= 8  # a compaction cannot interrupt a single page, so larger pages end this loop
+        # Probe the stream. If it still works, no restore has happened since it was opened, and so none
+        # between two pages.
         probe = self.stream.add(pb.WatchCreateRequest(key=self._key))
         try:
             await self._wait_created(probe)
@@ -149,7 +150,7 @@ class Session:
         return pages
 
     async def next_batches(self, timeout: float) -> list[ReceivedBatch]:
-        """Return the batches that have arrived. Wait for one at most `timeout` seconds, or until `wake`."""
+        """Return all received batches. If there are none, wait up to `timeout` seconds or until `wake`."""
         watch = self._watch
         await watch.changed.wait_for(lambda: watch.is_ready or self._is_woken, timeout)
         self._is_woken = False
@@ -167,23 +168,23 @@ class Session:
         return batches
 
     def wake(self) -> None:
-        """End the wait of `next_batches`."""
+        """Interrupt the wait in `next_batches`."""
         with self.stream.lock:
             self._is_woken = True
             self._watch.changed.notify()
 
     async def request_progress(self) -> None:
-        """Request a batch without events that has the member's revision, if this member's can be trusted."""
+        """Request a progress notification, unless this member's notifications can overtake events."""
         if self._is_progress_ordered is None:
             self._is_progress_ordered = await self._has_ordered_progress()
         if self._is_progress_ordered:
             self.stream.request_progress()
 
     async def check_member(self) -> int:
-        """Return the cluster's revision, read through the watch's member.
+        """Return the cluster's revision, read through the member that serves the watch.
 
-        This fails if that member is frozen, cut off or far behind. It also notices a restore behind a proxy,
-        which keeps the stream open.
+        The read fails if that member is frozen, partitioned or far behind. It also detects a restore behind a
+        proxy, which keeps the stream open.
         """
         request = pb.RangeRequest(key=self._key, count_only=True)
         endpoint = self.stream.endpoint.text
@@ -199,10 +200,10 @@ class Session:
         return header.revision
 
     async def check_silence(self, list_keys: Callable[[], Iterable[bytes]]) -> None:
-        """Raise an error if keys have changed and the watch delivers nothing. Call it after `check_member`.
+        """Raise an error if keys have changed although the watch is silent. Call after `check_member`.
 
         Args:
-            list_keys: returns the view's keys after all batches that `next_batches` has returned.
+            list_keys: returns the view's keys, including all batches that `next_batches` has returned.
         """
         is_silent, self._has_new_events = not self._has_new_events, False
         began = time.monotonic()
@@ -211,7 +212,8 @@ class Session:
         if self._sorted_keys is None:
             self._sorted_keys = sorted(list_keys())
         count, next_start = _slice(self._sorted_keys, self._slice_start)
-        # A write has a later revision. Deletions alone lower the count, which ignores filter and limit.
+        # A missed put shows as a later revision. A missed deletion lowers `count`, which ignores the filter
+        # and the limit.
         request = pb.RangeRequest(
             key=self._slice_start or self._key,
             range_end=next_start or self._range_end,
@@ -252,7 +254,7 @@ class Session:
         )
 
     async def _read_pages(self, boost: int, on_page: Callable[[], None]) -> list[pb.RangeResponse] | None:
-        """Read all keys in pages of `boost` times the usual size. Return None after a compaction."""
+        """Read all keys in pages of `boost` times the usual size. Return None if a compaction interrupts."""
         request = pb.RangeRequest(key=self._key, range_end=self._range_end, limit=FIRST_PAGE_KEYS * boost)
         pages: list[pb.RangeResponse] = []
         keys_max = math.inf
@@ -285,7 +287,7 @@ class Session:
                 rpcs.STATUS, pb.StatusRequest(), timeout=self._patience_s, endpoint=endpoint
             )
         except PermissionDenied:
-            return True  # the older releases answer every user
+            return True  # only newer releases restrict the Status RPC
         except Unimplemented:
             return False
         major, minor, patch = (int(part) for part in [*re.findall(r"\d+", status.version), 0, 0, 0][:3])
@@ -296,12 +298,12 @@ class Session:
             raise self._watch.error or Closed("the view is closed")
 
     def _check_cluster(self, header: pb.ResponseHeader) -> None:
-        """Raise an error unless a response comes from the cluster of the watch. A proxy's watch has no id."""
+        """Raise an error if a response is from another cluster than the watch. A proxy's watch has id 0."""
         if self._newest.cluster_id not in (0, header.cluster_id):
             raise Unavailable("the endpoints lead to different clusters", grpc.StatusCode.UNAVAILABLE)
 
     def _check_lag(self, newest: ReceivedBatch) -> None:
-        """Raise an error if the newest events that have arrived are too old."""
+        """Raise an error if the newest received events lag by more than `LAG_S_MAX`."""
         revision, due_at = self._due
         self._is_before_due = bool(newest.events) and newest.revision < revision
         if self._is_before_due and time.monotonic() > due_at:
@@ -309,7 +311,7 @@ class Session:
             raise OutOfRange(text, grpc.StatusCode.OUT_OF_RANGE)
 
     def _check_revision(self, revision: int) -> None:
-        """Raise an error if a linearizable read has returned a revision before one that was seen already."""
+        """Raise an error if a linearizable read returns a lower revision than the session has seen."""
         if revision < self._newest.revision:
             text = f"the cluster has gone back from revision {self._newest.revision} to {revision}"
             raise Unavailable(text, grpc.StatusCode.UNAVAILABLE)

@@ -1,9 +1,9 @@
 """The contents of a view at one revision.
 
-A snapshot never changes, so reading needs no lock and cannot see half a transaction. It has three layers: a
-large dictionary, a smaller one with older changes, and a tiny one with recent changes. The next snapshot
-copies only the last, and merges a layer into the one below when it has grown. With 100,000 keys, a change
-thus copies about 100 entries on average.
+A snapshot is immutable, so reads need no lock and never see half a transaction. It has three layers: a large
+dictionary, a smaller one with older changes, and a tiny one with recent changes. The next snapshot copies
+only the tiny layer, and merges a layer into the one below when it has grown too large. With 100,000 keys, a
+change therefore copies about 100 entries on average.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ RECENT_KEYS_MAX: Final = 32
 
 @dataclass(slots=True, eq=False)
 class Entry:
-    """A key as it is stored, with its decoded value or with the exception that decoding has raised."""
+    """A stored key with its decoded value, or with the exception that decoding raised."""
 
     key: bytes
     name: Any
@@ -43,19 +43,19 @@ class Entry:
     """The serialized `KeyValue`, which costs less time and memory than an object with its fields."""
     value: Any = None
     has_value: bool = False
-    """With an error, it is true if `value` is the last one that could be decoded."""
+    """Whether `value` is valid. If `error` is also set, `value` is the last good value."""
     error: Exception | None = None
 
 
 Layer = dict[bytes, Entry | None]
-"""Replaces entries of the layers below. None stands for a deleted key."""
+"""Entries that override those in the layers below. None marks a deleted key."""
 Transition = tuple[Entry | None, Entry | None, int]
-"""The entry of one key before and after a change, None if it does not exist, and the change's revision."""
+"""A key's entries before and after a change (None if the key is absent), and the change's revision."""
 
 
-# With `bytes` as the type of keys, type checkers would reject `"key" in snapshot`.
+# The key type is `Any`, because with `bytes` type checkers would reject `"key" in snapshot`.
 class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
-    """The keys of a view at one revision: a mapping that never changes, in key order.
+    """An immutable mapping of a view's keys at one revision, in key order.
 
     Look-ups accept bytes and text. Keys whose values cannot be decoded are in `errors`.
     """
@@ -86,7 +86,7 @@ class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
         return dict(self._errors)
 
     def kv(self, key: Key) -> KeyValue | None:
-        """Return a key as it is stored, with its revisions and its lease; None if it does not exist."""
+        """Return the stored key-value pair with its revisions and lease, or None if the key is absent."""
         entry = self._find(key)
         return None if entry is None else key_value(kv_pb2.KeyValue.FromString(entry.stored))
 
@@ -95,7 +95,7 @@ class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
     @overload
     def get(self, key: Key, /, default: D) -> T | D: ...
     def get(self, key: Key, /, default: object = None) -> object:
-        """Return the value of a key, or `default` if the view has none."""
+        """Return the value of a key, or `default` if the key is not in the snapshot."""
         entry = self._find(key)
         return default if entry is None or not entry.has_value else entry.value
 
@@ -139,22 +139,22 @@ class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
         return self._older[key] if key in self._older else self._base.get(key)
 
     def _entries(self) -> dict[bytes, Entry]:
-        """Return all entries. The result must not be changed."""
+        """Return all entries. The caller must not modify the result."""
         return _merge(self._base, self._older | self._recent) if self._older or self._recent else self._base
 
 
 def snapshot_of(revision: int, entries: dict[bytes, Entry]) -> ViewSnapshot[Any, Any]:
-    """Return a snapshot that takes over these entries."""
+    """Return a snapshot that takes ownership of the `entries` dictionary."""
     return ViewSnapshot(revision, entries, {}, {}, sum(entry.has_value for entry in entries.values()))
 
 
 def next_snapshot(
     snapshot: ViewSnapshot[T, K], revision: int, writes: list[tuple[bytes, Entry | None, int]]
 ) -> tuple[ViewSnapshot[T, K], list[Transition]]:
-    """Return the snapshot after some writes, and what they have changed.
+    """Apply writes to a snapshot. Return the new snapshot and the transitions.
 
     Args:
-        writes: each has the key, the new entry or None for a deletion, and the revision.
+        writes: tuples of the key, the new entry or None for a deletion, and the revision.
     """
     base, older, recent, length = snapshot._base, snapshot._older, snapshot._recent.copy(), snapshot._length
     transitions: list[Transition] = []

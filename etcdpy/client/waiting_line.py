@@ -1,16 +1,16 @@
-"""The waiting line that locks, elections, semaphores and work queues share.
+"""The waiting line on which locks, elections, semaphores and work queues are built.
 
-Every client writes a key below a common prefix, attached to its lease. The keys are ordered by their creation
-revision. It is a client's turn when fewer keys are older than its own than the limit, which is 1 except for
-semaphores. Older keys can only disappear, so a turn lasts until the client's own key is deleted.
+Each client writes a key below a common prefix, attached to its lease. The keys are ordered by creation
+revision. A client becomes an owner when the number of older keys is below the limit, which is 1 except for
+semaphores. Older keys can only disappear, so it stays an owner until its own key is deleted.
 
 A waiting client reads and watches only the keys directly before its own. A client that leaves therefore wakes
-few others, however long the line is.
+only a few others, however long the line is.
 
-We wait here instead of calling etcd's Lock and Election services. Such a call blocks at one member; if that
-member fails, the caller cannot know whether it is queued, owns the lock, or has lost it. Our own key can be
-read at any member: the place in the line survives a member, the watch continues elsewhere, and the lease
-shows when everything is lost.
+The client waits by itself instead of calling etcd's Lock and Election services. Those RPCs block at one
+member; if that member fails, the caller cannot know whether it is queued, owns the lock, or has lost it. Our
+own key can be read at any member: the position in the line survives a member failure, the watch resumes at
+another member, and the loss of the lease signals that the position is gone.
 """
 
 from __future__ import annotations
@@ -45,10 +45,10 @@ if TYPE_CHECKING:
     from etcdpy.client.watch import BaseWatch
 
 T = TypeVar("T")
-# How long a cancelled task waits for the removal of its key, which then continues in the background.
+# How long a cancelled task waits for the removal of its key. The removal then continues in the background.
 REMOVAL_WAIT_S: Final = 2.0
 RETRY_PAUSE_S: Final = 0.1
-# A waiter reads the keys again after this long, because a proxy can lose a watch without ending it.
+# Interval at which a waiter re-reads the keys, because a proxy can drop a watch without reporting it.
 RECHECK_S: Final = 15.0
 
 
@@ -56,12 +56,13 @@ class LineCalls(WatchCalls, LeaseCalls):
     """The API groups that `LineEntry` needs."""
 
     async def _leave_lines(self) -> None:
-        """End all waits for a turn and remove their keys, before the client is closed. Owners stay."""
+        """Abort all waits and remove their keys before the client is closed. Owners keep their keys."""
         stream, deadline = self._lease_stream, time.monotonic() + REMOVAL_WAIT_S
         with stream.lock:
             stream.is_closing = True
             waiting = list(stream.waiting.items())
-        # The waiters cannot be left to do it: a signal handler may have interrupted one to close the client.
+        # Do not rely on the waiting threads for this: `close` may be running in a signal handler that has
+        # interrupted one of them.
         leaving = [claim for claim, entry in waiting if entry._abandon(claim)]
         for claim in leaving:
             await claim.wait_removed(max(deadline - time.monotonic(), 0.0))
@@ -74,26 +75,26 @@ class Claim:
     lock: AbstractContextManager[object]
     changed: Condition
     deadline: float | None
-    """When it stops waiting, on the monotonic clock."""
+    """The time on the monotonic clock at which the wait times out."""
     pid: int = field(default_factory=os.getpid)
     lease: Lease | AsyncLease | None = None
     key: bytes = b""
-    """Empty until the key may exist."""
+    """The claim's key in the line; empty as long as it cannot have been written."""
     revision: int = 0
     watch: BaseWatch | None = None
     is_writing: bool = False
     is_write_uncertain: bool = False
-    """Whether a request to write the key had no result, so that a member may still apply it."""
+    """Whether a write of the key got no response, so that a member may still apply it."""
     has_waited: bool = False
     is_owner: bool = False
     is_abandoned: bool = False
-    """Whether the client is being closed while it waits."""
+    """Whether the client was closed while this claim was waiting."""
     is_withdrawn: bool = False
     is_removed: bool = False
 
     @property
     def seconds_left(self) -> float | None:
-        """The time until the deadline; None for no limit."""
+        """The seconds until the deadline; None if there is no deadline."""
         return None if self.deadline is None else max(self.deadline - time.monotonic(), 0.0)
 
     @property
@@ -122,31 +123,31 @@ class Claim:
             raise NotHeld(f"the key {self.key!r} was deleted while it was in the queue")
 
     def interrupt(self) -> None:
-        """End the wait for other keys, and wake the callers of `wait_lost`."""
+        """Interrupt the wait for older keys, and wake the callers of `wait_lost`."""
         if self.watch is not None:
             self.watch._cancel()
         if self.lease is not None:
             self.lease._handle.changed.notify()
 
     def interrupt_if_lease_ended(self) -> None:
-        """End the wait for other keys, unless the lease is still held."""
+        """Interrupt the wait for older keys if the lease is no longer held."""
         if self.lease is not None and not self.lease.is_held:
             self.interrupt()
 
     async def wait_removed(self, timeout: float | None) -> bool:
-        """Wait until the key is removed, and return whether it was in time."""
+        """Wait until the key is removed. Return False on timeout."""
         return await self.changed.wait_for(lambda: self.is_removed, timeout)
 
 
 class LineEntry(ABC):
-    """One client's entry in a waiting line. It serves one request at a time.
+    """One client's entry in a waiting line. It handles one claim at a time.
 
     Args:
         client: sends the requests.
-        name: of the recipe, for error texts.
-        key_prefix: of all keys in the line.
+        name: the name of the lock or other recipe, for error messages.
+        key_prefix: the common prefix of all keys in the line.
         ttl: seconds after which the entry expires if this client has died.
-        lease: attach the key to this lease, instead of to a new one that ends with the entry.
+        lease: an existing lease for the key. By default each claim grants its own and revokes it afterwards.
     """
 
     _limit = 1
@@ -166,7 +167,7 @@ class LineEntry(ABC):
         self._was_lost = False
         self._revision = 0
         self._turn_revision = 0
-        """The revision at which this entry has found that it is an owner."""
+        """The revision at which this entry saw that it had become an owner."""
 
     @property
     def key(self) -> bytes:
@@ -176,18 +177,18 @@ class LineEntry(ABC):
 
     @property
     def revision(self) -> int:
-        """The revision at which this client has entered the line. Later owners have higher ones."""
+        """The revision at which this client entered the line. Later owners have higher revisions."""
         return self._revision
 
     @property
     def is_held(self) -> bool:
-        """Whether this client has become an owner, has not left, and its lease is held."""
+        """Whether this client is an owner: it has acquired, has not released, and its lease is held."""
         claim = self._owned_claim()
         return claim is not None and claim.lease is not None and claim.lease.is_held
 
     @property
     def is_lost(self) -> bool:
-        """Whether this client was an owner, and has ceased to be one other than by leaving."""
+        """Whether this client was an owner and lost ownership without releasing it."""
         claim = self._owned_claim()
         return self._was_lost or (claim is not None and claim.lease is not None and not claim.lease.is_held)
 
@@ -205,7 +206,7 @@ class LineEntry(ABC):
 
     @sync_or_async
     async def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait while this client is an owner, at most `timeout` seconds. Return `is_lost`."""
+        """Wait until ownership ends, for at most `timeout` seconds. Return `is_lost`."""
         timeout = checked_timeout(timeout)
         end = math.inf if timeout is None else lease_stream.clock() + timeout
         if (claim := self._owned_claim()) is not None and claim.lease is not None:
@@ -219,7 +220,7 @@ class LineEntry(ABC):
                 await handle.changed.wait_for(has_ended, max(wait_s, 0.0))
         return self.is_lost
 
-    # What differs between the recipes.
+    # Hooks for the recipes.
 
     @abstractmethod
     async def _write_key(self, claim: Claim, value: bytes) -> None:
@@ -227,29 +228,29 @@ class LineEntry(ABC):
 
     @abstractmethod
     async def _delete_key(self, claim: Claim) -> None:
-        """Delete what the claim has written. A delayed request must not hit a later claim."""
+        """Delete the claim's keys. A delayed copy of the request must not affect a later claim."""
 
     async def _prepare(self, claim: Claim) -> bool:
-        """Wait until the key may be written. Return False at the deadline."""
+        """Wait until the key may be written. Return False on timeout."""
         return True
 
     def _limit_of(self, other: KeyValue) -> int:
-        """Return the number of owners that another entry allows."""
+        """Return the maximum number of owners that another client's entry allows."""
         return 1
 
     async def _take_turn(self, claim: Claim) -> bool:
-        """Become an owner, now that few enough keys are older. Return False at the deadline."""
+        """Become an owner after reaching the front of the line. Return False on timeout."""
         own = await self._read(claim, op.get(claim.key))
         claim.check_key(own.kv)
         self._turn_revision = own.header.revision if claim.has_waited else claim.revision
         return True
 
     async def _take_out_of_turn(self, claim: Claim) -> bool:
-        """Return whether this client has become an owner although its time in the line is over."""
+        """Try to become an owner after the wait in the line has timed out. Return whether that worked."""
         return False
 
     async def _before_removal(self, claim: Claim) -> None:  # noqa: B027 - only queues need it
-        """Write what the claim leaves behind. Raises no EtcdError."""
+        """Write any final state before the claim's key is removed. Must not raise EtcdError."""
 
     def _condition_of(self, claim: Claim) -> Compare:
         return claim.key_exists
@@ -260,7 +261,7 @@ class LineEntry(ABC):
         return Claim(self._lock, self._transport.new_condition(self._lock), deadline, lease=self._given_lease)
 
     def _owned_claim(self) -> Claim | None:
-        """Return the claim if it has had its turn, even if its lease is lost."""
+        """Return the claim if it has become an owner, even if its lease has been lost since."""
         claim = self._claim
         return claim if claim is not None and claim.is_owner else None
 
@@ -298,20 +299,20 @@ class LineEntry(ABC):
         except BaseException as error:
             await self._withdraw_quietly(claim)
             if claim.is_abandoned and isinstance(error, EtcdError):
-                claim.check_wanted()  # the other error is a consequence
+                claim.check_wanted()  # raises Closed, the cause of the other error
             raise
         return False
 
     async def _release(self) -> None:
-        """Leave the line, as an owner or not."""
+        """Leave the line, whether this client is an owner or still waiting."""
         if (claim := self._claim) is not None:
             await self._withdraw(claim)
 
     async def _create_key(self, claim: Claim, value: bytes, *conditions: Compare) -> None:
         """Write `claim.key` unless it exists, and record its revision.
 
-        The request can be repeated, because a second copy finds the key. A copy that is applied after the
-        claim has ended is refused or undone: see `is_write_uncertain`.
+        The request is safe to retry, because a duplicate finds the existing key. A duplicate that is applied
+        after the claim has ended is rejected or undone: see `is_write_uncertain`.
         """
         assert claim.lease is not None
         put = op.put(claim.key, value, lease=claim.lease.id)
@@ -322,7 +323,8 @@ class LineEntry(ABC):
             claim.is_write_uncertain = False
         except EtcdError as error:
             if isinstance(error, NotSent) or not is_temporary(error):
-                # It cannot be applied later. But the write that exceeds the quota has been applied.
+                # The write cannot be applied later. It may have been applied already, as when it exceeded the
+                # quota.
                 claim.is_write_uncertain = False
                 claim.key = claim.key if error.maybe_applied else b""
                 raise
@@ -333,7 +335,8 @@ class LineEntry(ABC):
         claim.revision = 0 if found.kv is None else found.kv.create_revision
         claim.check_key(found.kv)
         if found.kv is not None and found.kv.value != value:
-            # An earlier claim with this lease has written the key. The condition holds for one copy only.
+            # An earlier claim with this lease wrote the key. Replace its value; the condition makes retries
+            # safe.
             replace = op.txn(compare.mod_revision(claim.key, "==", found.kv.mod_revision), put)
             await self._repeat(claim, lambda: self._client._run(replace))
 
@@ -341,9 +344,9 @@ class LineEntry(ABC):
         return await self._repeat(claim, lambda: self._client._run(operation))
 
     async def _repeat(self, claim: Claim, call: Callable[[], Awaitable[T]]) -> T:
-        """Repeat a call after failures of members, until the claim ends or its wait has timed out.
+        """Retry a request after member failures, until the claim ends or its wait times out.
 
-        The call must be a read, or a transaction whose own writes make its conditions false.
+        The request must be a read, or a transaction whose own writes make its conditions false.
         """
         while True:
             try:
@@ -357,7 +360,7 @@ class LineEntry(ABC):
             await self._transport.sleep(RETRY_PAUSE_S)
 
     async def _try_members(self, call: Callable[[], Awaitable[T]], is_useful: Callable[[], bool]) -> T:
-        """Make a call that is safe to repeat. After a timeout at one member, try each of the others."""
+        """Send an idempotent request. After a timeout at one member, retry at each of the other members."""
         for _ in self._client.endpoints:
             try:
                 return await call()
@@ -375,7 +378,7 @@ class LineEntry(ABC):
         only: Literal["delete"] | None = None,
         wait_s: float = math.inf,
     ) -> bool:
-        """Wait until an awaited event may have happened, at most `wait_s`. Return False at the deadline."""
+        """Wait at most `wait_s` for a matching event. Return False only if the claim's deadline passes."""
         assert claim.lease is not None
         claim.has_waited = True
         if claim.seconds_left == 0:
@@ -388,7 +391,7 @@ class LineEntry(ABC):
         on_end.append(claim.interrupt_if_lease_ended)
         try:
             while True:
-                claim.check()  # nothing reports the end of a lease that was released
+                claim.check()  # poll, because no callback reports the expiry of a released lease
                 left = math.inf if claim.deadline is None else claim.deadline - time.monotonic()
                 step_s = min(left, recheck_at - time.monotonic(), WAIT_S_MAX)
                 try:
@@ -414,13 +417,14 @@ class LineEntry(ABC):
     # Entering the line.
 
     async def _wait_for_turn(self, claim: Claim, value: bytes) -> bool:
-        """Write our key and wait until few enough keys are older. Return False at the deadline."""
+        """Write our key and wait until it reaches the front of the line. Return False on timeout."""
         if not await self._prepare(claim):
             return False
-        # If the write were cancelled, it could still be applied after the removal of its key.
+        # Shield the write: a cancelled one could still be applied after its key has been removed.
         await self._transport.run_shielded(self._enqueue(claim, value))
         claim.check()
-        # More than the limit, so that a waiter reads again only after `limit` of them have left.
+        # Read more than `limit` older keys, so that a waiter needs another read only after `limit` of them
+        # are gone.
         nearest = op.get(
             prefix(self._prefix),
             sort_by="create",
@@ -440,7 +444,7 @@ class LineEntry(ABC):
             claim.check()
             claim.is_writing = True
         try:
-            if claim.lease is None:  # the lease of an attempt without a response expires unnoticed
+            if claim.lease is None:  # a lease whose grant got no response expires harmlessly
                 claim.lease = await self._try_members(
                     lambda: self._client._lease(self._ttl, 0, repeatable=True),
                     lambda: not claim.is_withdrawn and claim.seconds_left != 0,
@@ -457,11 +461,11 @@ class LineEntry(ABC):
                 await self._remove(claim)
 
     def _must_wait(self, ahead: Collection[KeyValue]) -> bool:
-        """Return whether one more owner would exceed our limit, or that of one of these older entries."""
+        """Return whether one more owner would exceed our limit, or the limit of an entry in `ahead`."""
         return len(ahead) >= self._limit or any(len(ahead) >= self._limit_of(other) for other in ahead)
 
     async def _wait_until_gone(self, claim: Claim, ahead: GetResult) -> bool:
-        """Wait until enough of these keys are deleted for our turn. Return False at the deadline."""
+        """Wait until enough of the older keys in `ahead` are deleted. Return False on timeout."""
         remaining = {other.key: other for other in ahead}
 
         def is_enough(deletion: Event) -> bool:
@@ -474,7 +478,7 @@ class LineEntry(ABC):
     # Leaving the line.
 
     async def _withdraw(self, claim: Claim, wait_s: float | None = None) -> None:
-        """End a claim and remove its key. A child process leaves the key of its parent alone."""
+        """End a claim and remove its key. A forked child does not remove its parent's key."""
         with claim.lock:
             if self._claim is claim:
                 self._was_lost, self._claim = self.is_lost, None
@@ -490,14 +494,14 @@ class LineEntry(ABC):
             await claim.wait_removed(wait_s)
 
     async def _withdraw_quietly(self, claim: Claim) -> None:
-        """End a claim when the caller has another result or error to report."""
+        """End a claim and ignore EtcdError, because the caller has another result or error to report."""
         try:
             await self._withdraw(claim, REMOVAL_WAIT_S)
         except EtcdError:
             pass  # the key expires, or is deleted in the background
 
     def _abandon(self, claim: Claim) -> bool:
-        """Begin to withdraw a claim because the client is being closed. Return False for an owner."""
+        """Start withdrawing a claim because the client is closing. Return False if it is an owner."""
         with claim.lock:
             if claim.is_owner:
                 return False
@@ -506,24 +510,26 @@ class LineEntry(ABC):
         withdrawal = self._withdraw_quietly(claim)
         try:
             self._transport.run_in_background(withdrawal, "leave")
-        except RuntimeError:  # no thread starts while the interpreter exits; the waiter withdraws by itself
+        # No thread can start during interpreter shutdown; the waiter withdraws the claim
+        except RuntimeError:
             withdrawal.close()
         return True
 
     async def _remove(self, claim: Claim) -> None:
-        """Delete the key. After an error it expires with its own lease, or is deleted in the background."""
+        """Delete the claim's key. On failure, its own lease expires or a background task retries."""
         is_finished = True
         try:
             await self._before_removal(claim)
             if claim.lease is not None and self._given_lease is None:
                 expiry = claim.lease._handle.lease.deadline
-                # This deletes the key. The id is never granted again, so a second copy is harmless.
+                # Revoking the lease deletes the key. The lease id is never reused, so a retry is harmless.
                 await self._try_members(
                     partial(claim.lease._revoke, repeatable=True), lambda: lease_stream.clock() < expiry
                 )
             elif claim.lease is not None and claim.key:
                 is_finished = False
-                # Others may still renew a lease that we have lost, but its cluster is probably unreachable.
+                # Do not block on a lost lease: the cluster is probably unreachable. Another client may still
+                # be renewing the lease, so the key is deleted in the background.
                 if not claim.lease.is_lost:
                     await self._delete_key(claim)
                     is_finished = True
@@ -534,14 +540,15 @@ class LineEntry(ABC):
                 self._transport.run_in_background(self._retry_deletion(claim), "unlock")
 
     async def _retry_deletion(self, claim: Claim) -> None:
-        """Delete a key that would otherwise block the line for as long as its lease is renewed."""
+        """Retry deleting a key that would otherwise block the line for as long as its lease is renewed."""
         assert claim.lease is not None
         try:
             while True:
                 try:
                     return await self._delete_key(claim)
                 except EtcdError as error:
-                    may_pass = is_temporary(error) or isinstance(error, ResourceExhausted)  # full or busy
+                    # No space, or overload
+                    may_pass = is_temporary(error) or isinstance(error, ResourceExhausted)
                     if not (may_pass and claim.lease.is_held):
                         return None
                 await self._transport.sleep(RETRY_PAUSE_S)
@@ -561,12 +568,12 @@ class LineEntry(ABC):
 
 
 def is_temporary(error: EtcdError) -> bool:
-    """Return whether the same call may succeed at another member, or later."""
+    """Return whether the failed request may succeed at another member, or later."""
     return is_stream_interrupted(error) and not isinstance(error, Closed)
 
 
 def check_lease_arguments(ttl: object, lease: object) -> None:
-    """Raise TypeError unless these are the arguments `ttl` and `lease` of a recipe."""
+    """Validate the `ttl` and `lease` arguments of a recipe. Raises TypeError."""
     if lease is None:
         checked_ttl(ttl)
     elif not isinstance(lease, BaseLease):

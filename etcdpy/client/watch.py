@@ -1,4 +1,4 @@
-"""Watches: iterators over changes of keys, which continue at another member when their member fails."""
+"""Watches: iterators over key changes. A watch resumes at another member if its member fails."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ if TYPE_CHECKING:
     from etcdpy.client.namespace import Namespace
     from etcdpy.client.results import Event
 
-# By the type of events that is wanted, the filter that removes the others.
+# For each value of `only`, the server-side filter that removes the other event type.
 _FILTERS: Final = {"put": pb.WatchCreateRequest.NODELETE, "delete": pb.WatchCreateRequest.NOPUT}
 
 
 class BaseWatch:
-    """Common part of `Watch` and `AsyncWatch`.
+    """Base class of `Watch` and `AsyncWatch`.
 
     Attributes:
         keys: the watched key or range.
@@ -78,7 +78,7 @@ class BaseWatch:
 
     @sync_or_async
     async def next_batch(self, timeout: float | None = None) -> Batch:
-        """Wait for the next events, up to the end of a revision.
+        """Wait for the next batch of events, which always ends at a revision boundary.
 
         Raises:
             TimeoutError: no event arrived within `timeout` seconds.
@@ -89,7 +89,7 @@ class BaseWatch:
 
     @sync_or_async_iterator
     async def batches(self) -> AsyncIterator[Batch]:
-        """Iterate over all batches, also those without events, until the watch is closed."""
+        """Iterate over all batches, including progress notifications, until the watch is closed."""
         while True:
             try:
                 batch = await self._next_batch(None)
@@ -122,7 +122,7 @@ class BaseWatch:
         return batch
 
     async def _next_event(self) -> Event | None:
-        """Return the next event, None at the end."""
+        """Return the next event, or None once the watch is closed."""
         while (found := self._pop_event()) is None:
             try:
                 await self._wait_ready(None, None)
@@ -133,7 +133,7 @@ class BaseWatch:
         return found
 
     async def _wait_ready(self, deadline: float | None, timeout: float | None) -> None:
-        """Wait until a batch has arrived or the watch has ended. Raises an error if nothing can follow."""
+        """Wait until a batch arrives or the watch ends. Raise an error if it has ended and is drained."""
         state = self._state
         if state.stage is Stage.ENDED and not state.batches:
             raise state.error or Closed("the watch is closed")
@@ -142,7 +142,7 @@ class BaseWatch:
             raise TimeoutError(f"no event of {self.keys!r} in {timeout} s")
 
     def _pop_batch(self) -> Batch | None:
-        """Return the events that an iteration has left over, or else the next batch that has arrived."""
+        """Return the rest of a partly iterated batch, or else the next received batch."""
         with self._stream.lock:
             if self._pending_events:
                 events, self._pending_events = list(self._pending_events), deque()
@@ -155,7 +155,7 @@ class BaseWatch:
         return Batch(received.revision, [event(one) for one in received.events])
 
     def _pop_event(self) -> Event | None:
-        """Return the next event that has arrived. Its revision is complete only with its last event."""
+        """Return the next received event. `revision` advances only with the last event of a revision."""
         with self._stream.lock:
             pending = self._pending_events
             while not pending:
@@ -171,7 +171,7 @@ class BaseWatch:
 
     def _advance(self, revision: int, *, is_in_order: bool = True) -> None:
         """Record that all events up to this revision were returned."""
-        # Revision 1 has no events, and 0 as a start revision would mean "from now on".
+        # Report at least revision 1, which has no events: as a start revision, 0 would mean "from now on".
         self.revision = max(self.revision, revision, 1)
         if is_in_order:
             self._resume_revision = max(self._resume_revision, revision + 1)
@@ -245,20 +245,19 @@ class WatchCalls(Calls):
     ) -> Watch | AsyncWatch:
         """Watch a key or a range. Once this returns, no later change is missed.
 
-        All watches of a client share one stream. When it breaks, they continue at the next endpoint after the
-        last event that was delivered: none is lost, none comes twice.
+        All watches of a client share one stream. If it breaks, they resume at the next endpoint after the
+        last delivered event, so no event is lost or duplicated.
 
         Args:
             start_revision: the first revision to watch; 0 for changes from now on.
             prev_kv: add the previous key-value pair to each event.
             only: deliver only events of this type.
-            progress_notify: let the server report its revision about every 10 minutes. Without it, a watch
-                without events falls behind the compaction and cannot continue at another member.
+            progress_notify: have the server report its revision about every 10 minutes. Without it, a
+                compaction can overtake an idle watch, which then cannot resume at another member.
             fragment: let the server split large responses; they are joined before they are delivered.
 
         Raises:
-            CompactedError: from the iteration: the start revision, or the one to continue from, was
-                compacted.
+            CompactedError: raised during iteration if the revision to start or resume from was compacted.
             PermissionDenied: the user may not read the whole range.
             EtcdError: the watch could not be created within the client's timeout.
         """

@@ -1,12 +1,12 @@
-"""Runs all watches of a client over one stream and resumes them on a new stream when it breaks.
+"""Runs all watches of a client over one stream, and resumes them on a new stream if it breaks.
 
 A watch records the first revision that it has not delivered yet. On a new stream it is created from that
-revision, so no event is lost. Events before it are dropped, so none comes twice. This works because a server
+revision, so no event is lost. Older events are dropped, so none is duplicated. This works because a server
 never splits the events of one revision over several responses, except as fragments, which are joined here.
 
-A member uses the ids that we choose and answers creations in order. etcd's gRPC proxy numbers watches itself,
-from 0, and answers in any order. So a watch has the id of the response to its creation, and only one creation
-is in flight until the first response has shown that the server uses our ids.
+A member uses the watch ids that we choose, and answers create requests in order. etcd's gRPC proxy assigns
+its own ids and can answer out of order. Therefore only one create request is in flight until the first
+response shows that the server uses our ids.
 """
 
 from __future__ import annotations
@@ -39,18 +39,18 @@ if TYPE_CHECKING:
     from etcdpy.client.transport import Condition
     from etcdpy.proto import kv_pb2
 
-# A watch whose user is this many events behind is cancelled at the server and created again when the user has
-# caught up.
+# If a watch buffers more unread events than this, it is cancelled at the server, and created again once its
+# consumer has caught up.
 BUFFERED_EVENTS_MAX: Final = 50_000
 _PROGRESS_ID: Final = -1
-# How Go formats a gRPC status in the reason of a cancellation.
+# Matches a gRPC status as Go formats it in the `cancel_reason` of a watch.
 _STATUS: Final = re.compile(r"rpc error: code = (\w+) desc = (.*)", re.DOTALL)
 _CODES: Final = {code.name.replace("_", "").lower(): code for code in grpc.StatusCode}
 
 
 @dataclass(slots=True)
 class ReceivedBatch:
-    """A `Batch` whose events are still the server's messages."""
+    """A `Batch` whose events are still protobuf messages."""
 
     revision: int
     events: list[kv_pb2.Event]
@@ -79,14 +79,14 @@ class WatchState:
     header: pb.ResponseHeader | None = None
     """The header of the response that created the watch."""
     start_revision: int = 0
-    """The first revision that it delivers, known once it was created."""
+    """The first revision that the watch delivers; 0 until the watch is created."""
     error: EtcdError | None = None
     batches: deque[ReceivedBatch] = field(default_factory=deque)
     buffered_events: int = 0
     watch_id: int = 0
     fragments: list[kv_pb2.Event] = field(default_factory=list)
     namespace: Namespace | None = None
-    """Its prefix is part of the keys in `request`, and is removed from the events."""
+    """The namespace whose prefix was added to the keys in `request`, and is removed from events."""
 
     @property
     def was_created(self) -> bool:
@@ -95,7 +95,7 @@ class WatchState:
 
     @property
     def is_ready(self) -> bool:
-        """Whether the user can read without waiting."""
+        """Whether a read would return without waiting."""
         return bool(self.batches) or self.stage is Stage.ENDED
 
 
@@ -108,7 +108,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         self._watches: dict[WatchState, None] = {}
         self._by_id: dict[int, WatchState] = {}
         self._unsent: dict[WatchState, None] = {}
-        """The watches whose creation waits for the response to another one."""
+        """The watches whose create request is held back until an earlier one is answered."""
         self._creating: deque[WatchState] = deque()
         self._keeps_ids: bool | None = None
         """Whether the server of this stream uses our ids; None until it has created a watch."""
@@ -117,7 +117,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
     # Methods for `BaseWatch`.
 
     def add(self, request: pb.WatchCreateRequest, namespace: Namespace | None = None) -> WatchState:
-        """Create a watch for keys of a namespace, by default that of the stream's caller. Raises Closed."""
+        """Create a watch. The default namespace is that of the stream's `Caller`. Raises Closed."""
         namespace = namespace or self.caller.namespace
         if namespace is not None:
             request = namespace.enter_copy(request)
@@ -142,7 +142,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
                 self.close_if_idle()
 
     def pop_batch(self, watch: WatchState) -> ReceivedBatch | None:
-        """Return the next batch, None if there is none yet."""
+        """Return the next batch, or None if none has arrived."""
         with self.lock:
             if not watch.batches:
                 return None
@@ -198,7 +198,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         else:
             self._handle_events(watch, response)
 
-    # Creation and end.
+    # Creating and cancelling watches.
 
     def _send_create(self, watch: WatchState) -> None:
         watch.stage = Stage.CREATING
@@ -219,7 +219,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
             self.send(pb.WatchRequest(create_request=request))
 
     def _match_creation(self, response: pb.WatchResponse) -> WatchState | None:
-        """Return the watch whose creation this response answers, and record the id that it has got."""
+        """Return the watch that this `created` response belongs to, and record its server-side id."""
         if not self._creating:
             return None
         watch = self._creating.popleft()
@@ -238,20 +238,21 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         watch.stage = Stage.OPEN
         if watch.next_revision == 0:
             watch.next_revision = header.revision + 1
-        if watch.header is None:  # not if it continues on a new stream
+        if watch.header is None:  # keep the original values when the watch resumes on a new stream
             watch.header, watch.start_revision = header, watch.next_revision
         watch.changed.notify()
 
     def _handle_cancelled(self, watch: WatchState, response: pb.WatchResponse) -> None:
         reason = response.cancel_reason
-        # For a token that it has forgotten, etcd 3.5 cancels a watch with the text for a missing permission.
+        # etcd 3.5 reports an unknown token as "permission denied" when it cancels a watch.
         is_about_token = is_token_refusal_text(reason) or (
             self.is_token_unconfirmed and reason.endswith(TEXT_PERMISSION_DENIED)
         )
         if is_about_token and self.reopen_with_new_token():
             return
         if response.compact_revision:
-            # Until then etcd keeps the watch, and reports no progress on its stream.
+            # etcd keeps a compacted watch until we cancel it, and meanwhile reports no progress on the
+            # stream.
             self._send_cancel(watch)
             self._end_watch(
                 watch,
@@ -272,7 +273,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
             self.send(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=watch.watch_id)))
 
     def _forget_id(self, watch: WatchState) -> bool:
-        """Stop routing responses to a watch. Return False if the server has not given it an id."""
+        """Stop routing responses to a watch. Return False if it has no server-side id."""
         if self._by_id.get(watch.watch_id) is not watch:
             return False
         del self._by_id[watch.watch_id]
@@ -295,8 +296,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         events, watch.fragments = watch.fragments, []
         if response.events and not events:
             return  # all events were delivered before
-        # With events, the header has the revision of the whole store, from which more events may still
-        # follow.
+        # If a response has events, its header has the store's revision, and more events up to that revision
+        # may follow.
         revision = events[-1].kv.mod_revision if events else response.header.revision
         watch.next_revision = max(watch.next_revision, revision + 1)
         self._deliver(watch, ReceivedBatch(revision, events))
@@ -304,7 +305,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
     def _deliver_progress(self, revision: int) -> None:
         """Deliver the response to `request_progress` to all open watches.
 
-        Before 3.5.8 it could overtake events of the same stream, so `next_revision` does not change.
+        Before etcd 3.5.8 this response could overtake events on the same stream, so it does not advance
+        `next_revision`.
         """
         for watch in self._watches:
             if watch.stage is Stage.OPEN:
@@ -320,7 +322,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
 
 
 def error_from_reason(text: str) -> EtcdError:
-    """Return the error for the reason of a cancellation."""
+    """Convert the `cancel_reason` of a watch to an exception."""
     status = _STATUS.fullmatch(text)
     if text == TEXT_PERMISSION_DENIED:  # from etcd's gRPC proxy
         return error_from_status(grpc.StatusCode.PERMISSION_DENIED, text)

@@ -1,6 +1,6 @@
-"""Work queues: items are delivered in order, each to one worker at a time, until one finishes it.
+"""Work queues: items are delivered in order, each to one worker at a time, until a worker completes it.
 
-`queue_keys` describes what is stored.
+`queue_keys` describes the stored keys.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ if TYPE_CHECKING:
     from etcdpy.client.lease import AsyncLease, Lease
     from etcdpy.client.results import KeyValue
 
-# A server accepts 128 operations in a transaction by default, and a put needs some for itself.
+# By default a server accepts 128 operations per transaction, and `put_many` needs a few for bookkeeping.
 PUT_ITEMS_MAX: Final = 100
 _PAGE_LETTERS: Final = 100
 
 
 class BaseWorkQueue:
-    """Common part of `WorkQueue` and `AsyncWorkQueue`. Many threads or tasks can use one object."""
+    """Base class of `WorkQueue` and `AsyncWorkQueue`. Threads or tasks can share one object."""
 
     def __init__(
         self,
@@ -50,11 +50,11 @@ class BaseWorkQueue:
         self._ttl = ttl
         self._lease = lease
         self._spare_names: dict[int, list[bytes]] = {}
-        """By process id, names of past entries in the line. Reusing them leaves fewer deleted keys."""
+        """Reusable names for entries in the waiting line, by process id. Reuse leaves fewer tombstones."""
 
     @sync_or_async
     async def put(self, value: str | bytes) -> None:
-        """Add an item at the end. If a member fails, the request is repeated without adding it twice.
+        """Append an item to the queue. If a member fails, the request is retried without adding it twice.
 
         Raises:
             EtcdError: the item was not added, unless the error has `maybe_applied`.
@@ -63,7 +63,7 @@ class BaseWorkQueue:
 
     @sync_or_async
     async def put_many(self, values: Iterable[str | bytes]) -> None:
-        """Add up to 100 items like `put`, in one transaction: all of them or none."""
+        """Append up to 100 items atomically, with the guarantees of `put`."""
         if isinstance(values, str | bytes):
             raise TypeError("`values` is a collection of items; use `put` for a single one")
         items = [as_bytes(value) for value in values]
@@ -79,7 +79,7 @@ class BaseWorkQueue:
         The item stays in the queue until it is done. Use it in a `with` block, or call `done` or `release`.
 
         Raises:
-            TimeoutError: `timeout` seconds have passed, and no item is ready. Delayed items are not.
+            TimeoutError: no item was ready within `timeout` seconds. A delayed item does not count as ready.
             Closed: the client was closed.
             LeaseNotFound, DeadlineExceeded: the lease was lost while waiting.
         """
@@ -92,7 +92,7 @@ class BaseWorkQueue:
 
     @sync_or_async
     async def size(self) -> int:
-        """Return the number of items that are not done, held and delayed ones included, dead letters not."""
+        """Return the number of unfinished items, including held and delayed ones but not dead letters."""
         done = await self._client._run(
             self._keys.read_state(op.get(prefix(self._keys.items), count_only=True))
         )
@@ -117,7 +117,7 @@ class BaseWorkQueue:
 
     @sync_or_async
     async def retry_dead_letter(self, letter: DeadLetter | str) -> bool:
-        """Return a dead letter to the front of the queue, with its id and with no deliveries.
+        """Move a dead letter back to the front of the queue. It keeps its id; its delivery count is reset.
 
         Args:
             letter: a dead letter or its id.
@@ -136,7 +136,7 @@ class BaseWorkQueue:
 
     @sync_or_async
     async def delete_dead_letter(self, letter: DeadLetter | str) -> bool:
-        """Delete a dead letter for good. The argument and the result are those of `retry_dead_letter`."""
+        """Delete a dead letter, given as an object or an id. Return False if the queue does not have it."""
         id = _id_of(letter)
         if (await self._client._run(op.delete(self._keys.dead + id))).deleted:
             return True
@@ -149,7 +149,7 @@ class BaseWorkQueue:
         return self._keys.state_from(await self._client._run(self._keys.read_state())).dead
 
     async def _put(self, values: list[bytes]) -> None:
-        """Add items. After a timeout at one member, try each of the others."""
+        """Add items. After a timeout at one member, retry at each of the other members."""
         client, token = self._client, os.urandom(8).hex().encode()
         attempts_left = len(client.endpoints) + 1
         txn, maybe_applied = None, False
@@ -167,7 +167,8 @@ class BaseWorkQueue:
                 )
                 if isinstance(error, LeaseNotFound):
                     client._lease_stream.receipts.usable_until = 0.0
-                    txn, can_repeat = None, not maybe_applied  # earlier receipts have ended with the lease
+                    # Receipts of earlier attempts expired with the lease
+                    txn, can_repeat = None, not maybe_applied
                 else:
                     can_repeat = is_temporary(error) and not isinstance(error, NotSent)
                 if not (can_repeat and attempts_left):
