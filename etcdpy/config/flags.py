@@ -124,7 +124,7 @@ class MemberFlags:
     auto_maintenance: bool = flag(
         BOOL,
         True,
-        "Defragment when that frees enough space, and clear the member's own alarm when there is room.",
+        "Defragment when that frees enough space, and clear this member's NOSPACE alarm once there is space.",
     )
     compact_on_quota: bool = flag(
         BOOL, False, "Discard the oldest history when the backend nears its quota, before writes are refused."
@@ -199,14 +199,14 @@ class ClusteringFlags:
     join: tuple[Url, ...] = flag(
         JOIN_URLS,
         (),
-        "Client URLs of a cluster. A member without data adds itself to it, or replaces its former self.",
+        "Client URLs of a cluster. A member without data joins it, replacing its previous membership if any.",
     )
     join_optional_urls: tuple[Url, ...] = flag(
         JOIN_URLS,
         (),
-        "More URLs for --join, such as a load balancer's. Their silence does not prevent a bootstrap.",
+        "Additional URLs for --join, such as a load balancer's. Bootstrap works even if they are down.",
     )
-    join_user: str = flag(STRING, "", "User with the role root for --join (default root).", is_secret=True)
+    join_user: str = flag(STRING, "", "User with the root role for --join (default root).", is_secret=True)
     join_password_file: str = flag(STRING, "", "Path to a file with the password for --join.")
     join_password: str = flag(
         STRING, "", "Password for --join. Only as ETCD_JOIN_PASSWORD or in a config file.", is_secret=True
@@ -474,18 +474,18 @@ class BackupFlags:
         STRING,
         "",
         "Archive all changes at this URL: file:///PATH, or with etcdpy-server[backup] s3://, gs:// or az://. "
-        "The value none confirms that a member has no backup any more.",
+        "Set it to none to confirm that this member should no longer be backed up.",
     )
     backup_retention_s: float = flag(
-        LONG_DURATION, 7 * 24 * 3600.0, "Time for which each state can be restored, such as 36h or 30d."
+        LONG_DURATION, 7 * 24 * 3600.0, "How far back point-in-time recovery is possible, such as 36h or 30d."
     )
     backup_recipient: tuple[str, ...] = flag(
         REPEATED,
         (),
-        "Public age key (age1...) with which the archive is encrypted, or none. Can be repeated.",
+        "Public age key (age1...) used to encrypt the archive, or none. Can be repeated.",
     )
     backup_interval_s: float = flag(
-        LONG_DURATION, 5.0, "Time between two uploads of changes to the archive, at least 100ms."
+        LONG_DURATION, 5.0, "Interval between uploads of changes to the archive, at least 100ms."
     )
 
 
@@ -524,7 +524,7 @@ class FeatureFlags:
         INT, 0, "Maximum number of revisions deleted in one compaction batch (0 is 1000)."
     )
     compaction_sleep_interval_s: float = flag(
-        DURATION, 0.0, "Pause between compaction batches (0 is as long as the batch has taken)."
+        DURATION, 0.0, "Pause between compaction batches (0 is the duration of the previous batch)."
     )
     watch_progress_notify_interval_s: float = flag(
         DURATION, 0.0, "Interval between progress notifications of watches (0 is 10m)."

@@ -22,16 +22,16 @@ USAGE = """Usage:
     Show the help information about etcd.
 
   etcdpy --config-file
-    Path to the server configuration file. Other flags and environment variables are ignored then.
+    Path to the server configuration file. If set, other flags and environment variables are ignored.
 
   etcdpy --check-config [flags]
-    Check flags, variables, the configuration file and certificates. Starts and writes nothing.
+    Check flags, variables, the configuration file and certificates. Does not start or write anything.
 
   etcdpy gateway
     Forward TCP connections of clients to the members of a cluster.
 
   etcdpy grpc-proxy
-    Serve the gRPC API in front of a cluster, and join the watches of many clients.
+    Serve the gRPC API in front of a cluster, and coalesce the watches of many clients.
 """
 
 

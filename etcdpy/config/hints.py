@@ -83,7 +83,7 @@ def value_hint(value_type: ValueType[Any], value: object) -> str:
     if value_type.go_type == "string" and isinstance(value, list):
         return "write one string, with commas between its items"
     if value_type.go_type == "string" and isinstance(value, dict):
-        return "write one string in quotes, in the line of the key"
+        return "write one string in quotes, on the same line as the key"
     return TYPE_HINTS.get(value_type.go_type) or f"{text_hint(value_type)}, without quotes"
 
 
@@ -94,8 +94,8 @@ def text_hint(value_type: ValueType[Any]) -> str:
     if value_type is BOOL:
         return "write true or false"
     if value_type is MILLISECONDS:
-        return "write a whole number of milliseconds that has no unit"
+        return "write a whole number of milliseconds, with no unit"
     if "int" in value_type.go_type:
         sign = "sign, " if value_type.go_type.startswith("u") else ""
-        return f"write a whole number that has no {sign}separator or unit"
+        return f"write a whole number with no {sign}separator or unit"
     return value_type.hint

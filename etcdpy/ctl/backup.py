@@ -32,7 +32,7 @@ def now(arguments: Sequence[str], options: Options) -> None:
     client = open_client(options)
     if client.printer.format not in ("simple", "json"):
         raise CommandError(f"{client.printer.format} not supported as output format", EXIT_BAD_FEATURE)
-    with Progress("Making a base", in_bytes=False):
+    with Progress("Taking a base snapshot", in_bytes=False):
         base = _make_base(client)
     if client.printer.format == "json":
         fields = {field.name: getattr(base, field.name) for field in base.DESCRIPTOR.fields}

@@ -330,7 +330,7 @@ DOWNGRADE: Final = _group(
 
 USAGE: Final = Command(
     "usage",
-    "Shows what fills the database, and what frees space",
+    "Shows what uses space in the database and how to free it",
     usage=f"{NAME} usage [prefix] [flags]",
     flags=flags.USAGE,
     run=_import_on_run("usage", "usage"),
@@ -342,7 +342,7 @@ USAGE: Final = Command(
 )
 DOCTOR: Final = Command(
     "doctor",
-    "Shows what is wrong with the cluster, and what to do",
+    "Diagnoses cluster problems and suggests remedies",
     usage=f"{NAME} doctor [flags]",
     flags=flags.DOCTOR,
     run=_import_on_run("doctor", "doctor"),
@@ -355,14 +355,16 @@ DOCTOR: Final = Command(
 BACKUP: Final = Command(
     "backup",
     "Manages the continuous backup of members with --backup-url",
-    commands=(_command("backup now", "Makes a base, waits for it and prints its revision", "backup", "now"),),
+    commands=(
+        _command("backup now", "Takes a base snapshot, waits and prints its revision", "backup", "now"),
+    ),
     parents=(NAME,),
     title=MAINTENANCE,
     is_addition=True,
 )
 ROLLBACK: Final = Command(
     "rollback",
-    "Puts a key or prefix back as it was, as new writes",
+    "Restores a key or prefix to an earlier revision, using new writes",
     usage=f"{NAME} rollback <key> [--prefix] --to-rev=<revision> [flags]",
     flags=flags.ROLLBACK,
     run=_import_on_run("rollback.command", "rollback"),

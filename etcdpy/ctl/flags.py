@@ -206,18 +206,18 @@ COMPACTION: Final = (
 DOCTOR: Final = (Flag("hash", False, "Also compare the hashes of all members, which reads their databases"),)
 ROLLBACK: Final = (
     Flag("prefix", False, "Roll back all keys with this prefix"),
-    Flag("to-rev", 0, "Revision whose keys and values are put back"),
-    Flag("to-time", "", "Time instead of --to-rev, like 2026-12-24T18:00:00Z; needs --from-backup"),
+    Flag("to-rev", 0, "Revision to roll back to"),
+    Flag("to-time", "", "Time to roll back to, such as 2026-12-24T18:00:00Z; requires --from-backup"),
     Flag("from-backup", "", "URL of an archive to read instead of the cluster's history"),
     Flag("identity", (), "File with private age keys, for an encrypted archive"),
-    Flag("timeline", "", "Timeline of the archive, if several can be this cluster's"),
-    Flag("unchanged-since", 0, "Leave keys alone that have changed after this revision (default: now)"),
+    Flag("timeline", "", "Timeline to use if several in the archive match this cluster"),
+    Flag("unchanged-since", 0, "Skip keys that changed after this revision (default: current revision)"),
     Flag("dry-run", False, "Show the changes without making them"),
-    Flag("yes", False, "Make the changes without asking", short="y"),
+    Flag("yes", False, "Make the changes without asking for confirmation", short="y"),
 )
 USAGE: Final = (
     Flag("depth", 2, "Number of levels below the prefix to show"),
-    Flag("separator", "/", "Text that ends a level of a key"),
-    Flag("prefixes", 20, "Number of prefixes to show, the largest first"),
-    Flag("keys", 5, "Number of largest and of most rewritten keys to show"),
+    Flag("separator", "/", "Separator between the levels of a key"),
+    Flag("prefixes", 20, "Number of prefixes to show, largest first"),
+    Flag("keys", 5, "Number of keys in the lists of largest and most rewritten keys"),
 )

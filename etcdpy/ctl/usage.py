@@ -108,7 +108,7 @@ def _receive_report(
         else:
             show_progress(response.scanned_keys)
     if report is None:
-        raise CommandError("the scan has ended without a report")
+        raise CommandError("the scan ended without a report")
     return report
 
 

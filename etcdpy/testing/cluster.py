@@ -312,12 +312,12 @@ def _environment() -> dict[str, str]:
 def main(argv: Sequence[str] | None = None) -> int:
     """Run a cluster until it is interrupted."""
     parser = argparse.ArgumentParser(prog="python -m etcdpy.testing.cluster", description=__doc__)
-    parser.add_argument("--size", type=int, default=3, help="members (3)")
-    parser.add_argument("--directory", type=Path, help="data and logs; kept (default: temporary, removed)")
+    parser.add_argument("--size", type=int, default=3, help="number of members (default: 3)")
+    parser.add_argument("--directory", type=Path, help="keep data and logs here (default: temporary)")
     parser.add_argument(
-        "--base-port", type=int, default=0, help="first of the ports (default: any free ones)"
+        "--base-port", type=int, default=0, help="first port to use (default: any free ports)"
     )
-    parser.add_argument("flags", nargs="*", help="more flags for every member, behind --")
+    parser.add_argument("flags", nargs="*", help="additional flags for every member, after --")
     options = parser.parse_args(argv)
     with contextlib.ExitStack() as stack:
         directory = options.directory or Path(

@@ -126,9 +126,9 @@ TIMELINE = Flag("timeline", "", "Id of the timeline (required if the archive has
 MOMENT_FLAGS = (
     IDENTITY,
     TIMELINE,
-    Flag("revision", 0, "Stop right after the write that made this revision (default: the newest state)"),
-    Flag("time", "", "Stop at this time, which needs a zone: 2026-01-31T14:05:00Z"),
-    Flag("index", 0, "Stop after this raft entry; leases and users also change between two revisions"),
+    Flag("revision", 0, "Stop right after the write that created this revision (default: the latest state)"),
+    Flag("time", "", "Stop at this time, including a time zone: 2026-01-31T14:05:00Z"),
+    Flag("index", 0, "Stop after this Raft entry; leases and users can change between two revisions"),
 )
 
 
@@ -155,14 +155,14 @@ BACKUP = Command(
     is_addition=True,
     commands=(
         _backup_command(
-            "export", "Writes the state at a moment as an ordinary snapshot", "<url> <filename>", MOMENT_FLAGS
+            "export", "Exports a point-in-time state as a regular snapshot", "<url> <filename>", MOMENT_FLAGS
         ),
         _backup_command(
             "list", "Lists the revisions and times that can be restored", "<url>", (), retry_s=10.0
         ),
         _backup_command(
             "restore",
-            "Restores the state at a moment to the data directory of a member of a new cluster",
+            "Restores a point-in-time state into the data directory of a new cluster's member",
             "<url> --data-dir {output dir}",
             (
                 *MOMENT_FLAGS,
@@ -177,7 +177,7 @@ BACKUP = Command(
         ),
         _backup_command(
             "verify",
-            "Checks every file, replays the log and compares the result with the next base",
+            "Checks every file, replays the log and compares the result with the next base snapshot",
             "<url>",
             (IDENTITY, Flag("timeline", "", "Id of the timeline (default: all)")),
         ),
@@ -215,14 +215,14 @@ ROOT = Command(
         ),
         Command(
             "export",
-            "Converts the data directory of a stopped etcdpy member into one of etcd",
+            "Converts the data directory of a stopped etcdpy member to etcd's format",
             usage=f"{NAME} export --from {{etcdpy data dir}} --data-dir {{output dir}} [flags]",
             flags=(
                 Flag("from", "", "Path to the data directory of the stopped etcdpy member", required=True),
                 FROM_WAL_DIR,
                 DATA_DIR,
                 WAL_DIR,
-                Flag("target-version", API_VERSION, "Version of the etcd that will start on the output"),
+                Flag("target-version", API_VERSION, "Version of etcd that will use the output directory"),
             ),
             run=export_member,
             parents=(NAME,),
@@ -237,7 +237,7 @@ ROOT = Command(
         ),
         Command(
             "import",
-            "Converts the data directory of a stopped etcd member into one of etcdpy",
+            "Converts the data directory of a stopped etcd member to etcdpy's format",
             usage=f"{NAME} import --from {{etcd data dir}} --data-dir {{output dir}} [flags]",
             flags=(
                 Flag("from", "", "Path to the data directory of the stopped etcd member", required=True),
@@ -250,7 +250,7 @@ ROOT = Command(
         ),
         Command(
             "link",
-            "Creates links called etcd, etcdctl and etcdutl to the programs of etcdpy",
+            "Creates symlinks named etcd, etcdctl and etcdutl to etcdpy's programs",
             usage=f"{NAME} link <directory> [flags]",
             run=link,
             parents=(NAME,),

@@ -366,7 +366,7 @@ def test_compactions(scene, monkeypatch):
     report = scene.json(then, "--yes")
     assert scene.keys == TWELVE
     scene.run(*shlex.split(report["command"])[1:], code=1)
-    assert f"oldest that the cluster has is {report['revision'] - 1}. If there is an archive" in scene.errors
+    assert f"oldest available revision is {report['revision'] - 1}. If there is an archive" in scene.errors
 
     then, now, pairs = scene.revision, scene.clear(), History.pairs
 

@@ -58,7 +58,8 @@ STATE = tuple(
 GO_SPACES = re.compile(r"(memberID:\d+) +alarm")
 # The lines in the list of commands that etcdctl does not have.
 ADDED_COMMAND = re.compile(
-    r"^  ((doctor|usage) +Shows what|rollback +Puts a key|backup +Manages the) .*\n", re.MULTILINE
+    r"^  (doctor +Diagnoses|usage +Shows what|rollback +Restores a key|backup +Manages the) .*\n",
+    re.MULTILINE,
 )
 # The parts of a help page that etcdpyctl words differently.
 PROSE = re.compile(r"\A(?:.*\n)*?(?=Usage:)|(?<=\nExamples:\n)(?:.+\n|\n(?= ))*")

@@ -39,7 +39,7 @@ UPLOAD_WAIT_S: Final = 15.0
 UPLOAD_POLL_S: Final = 1.0
 UNCONFIRMED: Final = (
     "No key confirms that the archive is this cluster's, because the cluster has compacted its revisions and "
-    "has none of its keys. The cluster id fits, but so does that of each cluster with the same flags."
+    "has none of its keys. The cluster id matches, but any cluster with the same flags has that id."
 )
 
 
@@ -63,9 +63,7 @@ def open_archive(history: History, options: Options) -> Iterator[tuple[Target, I
                 read = partial(_read, replay.store)
                 is_confirmed |= check_keys(history, read, replay.revision)
                 if not is_confirmed and "timeline" not in options.given:
-                    raise NotRestorableError(
-                        f"{UNCONFIRMED} If you know that it is, pass --timeline={timeline.id}"
-                    )
+                    raise NotRestorableError(f"{UNCONFIRMED} To use it anyway, pass --timeline={timeline.id}")
                 notes = tuple(_notes(replay, moment, is_confirmed=is_confirmed))
                 yield Target(replay.revision, timeline.id, notes), history.selection.read(read)
         except OtherHistory as error:

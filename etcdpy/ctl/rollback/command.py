@@ -95,7 +95,7 @@ def _open_target(history: History, options: Options) -> Iterator[tuple[Target, I
         yield Target(revision), history.pairs(revision)
     except CompactedError:
         raise CommandError(
-            f"revision {revision} has been compacted; the oldest that the cluster has is "
+            f"revision {revision} has been compacted; the oldest available revision is "
             f"{history.oldest_revision()}. If there is an archive, pass --from-backup. {UNCHANGED}"
         ) from None
 
@@ -106,7 +106,7 @@ def _find_baseline(history: History, target: Target, options: Options) -> int:
     baseline = options.number("unchanged-since")
     _check_past(history, "unchanged-since", baseline)
     if baseline < target.revision:
-        text = f"--unchanged-since={baseline} is before revision {target.revision}, to which the keys go back"
+        text = f"--unchanged-since={baseline} is before revision {target.revision}, the rollback target"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
     return baseline
 
@@ -202,12 +202,12 @@ def _deferred_signals() -> Iterator[list[int]]:
 
 def _error_text(error: EtcdError | sqlite3.Error) -> str:
     if isinstance(error, sqlite3.Error):
-        return f"cannot keep the changes in a temporary file: {error}; set TMPDIR to a directory with room"
+        return f"cannot keep the changes in a temporary file: {error}; set TMPDIR to a directory with space"
     if isinstance(error, CompactedError):
         return (
             "the cluster has compacted the revisions that show which keys have changed meanwhile; "
             "start again without --unchanged-since, and read the preview"
         )
     if isinstance(error, NoSpace):
-        return f"{error.text}; `etcdpyctl usage` shows what frees space"
+        return f"{error.text}; `etcdpyctl usage` shows how to free space"
     return go_error_text(error)

@@ -101,6 +101,6 @@ def _compare(key: bytes, archived: KeyValue | None, live: KeyValue | None, revis
         return False
     if not is_possible:
         raise OtherHistory(
-            f"at revision {revision}, the cluster had another state of the key {key_label(key)}"
+            f"at revision {revision}, the cluster had a different state of the key {key_label(key)}"
         )
     return True

@@ -26,9 +26,9 @@ _TEXTS_PER_WRITE: Final = 256
 _WRITES: Final = {Action.CREATE: "create", Action.CHANGE: "change", Action.DELETE: "delete"}
 # For each state of a skipped key: its JSON field name, its label in key lists, and its summary text.
 _SKIPS: Final = {
-    State.LEASED: ("leased", "lease", "Skipped, because of a lease then or now"),
-    State.MODIFIED: ("modified", "modified", "Left alone, because of a change after revision {baseline}"),
-    State.TOO_LARGE: ("too_large", "too large", "Not written, because of the limit on the size of requests"),
+    State.LEASED: ("leased", "lease", "Skipped, because the old or current version has a lease"),
+    State.MODIFIED: ("modified", "modified", "Skipped, because of a change after revision {baseline}"),
+    State.TOO_LARGE: ("too_large", "too large", "Not written, because of the request size limit"),
 }
 
 

@@ -112,11 +112,11 @@ class RaftChecker:
         before = node.term_at(entry.index - 1)
         known, known_before = self._entries.setdefault((entry.index, entry.term), (entry, before))
         if known is not entry and known != entry:
-            raise Violation(f"{node.id:x} has {entry}, somebody else {known}")
+            raise Violation(f"{node.id:x} has {entry}, another member has {known}")
         if before != known_before and before is not None and known_before is not None:
             raise Violation(
                 f"{node.id:x} has entry {entry.index} of term {entry.term} after one of term {before}, "
-                f"somebody else after one of term {known_before}"
+                f"another member after one of term {known_before}"
             )
 
     def _check_committed(self, node: RawNode, entry: Entry) -> None:
@@ -125,7 +125,7 @@ class RaftChecker:
         if index < len(committed):
             known = committed[index]
             if known is not entry and known != entry:
-                raise Violation(f"{node.id:x} applies {entry}, somebody has applied {known}")
+                raise Violation(f"{node.id:x} applies {entry}, another member applied {known}")
             return
         if index > len(committed):
             raise Violation(f"{node.id:x} applies entry {index}, but nobody has applied {len(committed)}")

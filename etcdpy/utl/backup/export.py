@@ -53,9 +53,7 @@ def export(arguments: Sequence[str], options: Options) -> None:
         ]
     )
     fields = outcome.fields | {"file": str(target), "bump_revision": bump, "command": command}
-    advice = (
-        "Restore it for each member with this command, and with the member's --data-dir and cluster flags:"
-    )
+    advice = "Restore it on each member with this command, adding the member's --data-dir and cluster flags:"
     write_result(
         options, fields, [f"Exported {outcome.moment} to {target}", *outcome.remarks, advice, f"  {command}"]
     )

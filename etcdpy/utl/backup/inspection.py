@@ -62,7 +62,7 @@ def verify(arguments: Sequence[str], options: Options) -> None:
     verdict = [] if problems else ["The archive is intact."]
     write_result(options, {"timelines": results, "problems": problems}, lines + verdict)
     if problems:
-        raise CommandError("\n  ".join(["the archive has failed the check:", *map(printable, problems)]))
+        raise CommandError("\n  ".join(["the archive failed verification:", *map(printable, problems)]))
 
 
 def _all_timelines(catalog: Catalog) -> list[TimelineCatalog]:

@@ -96,7 +96,7 @@ def describe_replay(catalog: Catalog, replay: Replay, extra_warnings: list[str])
     remarks += [f"Warning: {warning}" for warning in warnings]
     if recipients := ",".join(recipients_of(replay)):
         remarks.append(
-            f"The archive is encrypted. To keep it so, give each member --backup-recipient={recipients}"
+            f"The archive is encrypted. To keep encrypting, give each member --backup-recipient={recipients}"
         )
     moment = f"revision {replay.revision} of timeline {replay.timeline.id} (index {replay.index}, {when})"
     return Outcome(fields, moment, remarks)
@@ -119,7 +119,7 @@ def _warnings(catalog: Catalog, replay: Replay) -> Iterator[str]:
         yield from (f"{error}; it was not used" for error in one.problems.values())
     yield from replay.time_warnings
     if replay.mark.is_approximate:
-        yield "a member archived these entries while it caught up, so they are older than their time"
+        yield "a member archived these entries while it caught up, so they predate their timestamps"
     if end is not None and end.revision == replay.revision and end.index > replay.index:
         yield (
             "later entries have the same revision, such as lease grants or changes of users; "
@@ -128,6 +128,6 @@ def _warnings(catalog: Catalog, replay: Replay) -> Iterator[str]:
     if later := [one.id for one in catalog.timelines[catalog.timelines.index(timeline) + 1 :] if one.bases]:
         yield f"the archive has later timelines: {', '.join(later)}"
     if alarms.is_active(NOSPACE):
-        yield "the alarm NOSPACE was set and is cleared; check that the quota and the volume have room"
+        yield "the NOSPACE alarm was set and is now cleared; check the quota and the free disk space"
     if alarms.is_active(CORRUPT):
-        yield "the alarm CORRUPT was set and stays: check the data, then run `etcdpyctl alarm disarm`"
+        yield "the CORRUPT alarm is still set: check the data, then run `etcdpyctl alarm disarm`"

@@ -107,7 +107,7 @@ def _demand_explicit_flags(url: str, moment: Moment, options: Options) -> None:
     write_result(options, fields | {"warnings": warnings, "commands": commands}, lines)
     raise CommandError(
         "nothing was restored: a cluster of several members needs --timeline, --revision and "
-        "--bump-revision, because members that choose for themselves can differ. "
+        "--bump-revision, because members could otherwise restore different states. "
         "Run each of the printed commands on the machine of its member",
         EXIT_BAD_ARGUMENTS,
     )
@@ -118,7 +118,7 @@ def _new_revision(catalog: Catalog, options: Options, restored: int, below: Iter
     is_given = "bump-revision" in options.given
     revision = restored + options.number("bump-revision") if is_given else safe_revision(catalog)
     if revision > REVISION_MAX // 2:
-        raise CommandError(f"revision {revision} would leave too few later ones", EXIT_BAD_ARGUMENTS)
+        raise CommandError(f"revision {revision} would leave too few revisions", EXIT_BAD_ARGUMENTS)
     _check_above(catalog, restored, revision, below)
     return revision
 
@@ -150,7 +150,7 @@ def _notes(replay: Replay) -> list[tuple[bytes, bytes]]:
 def _repetition_warning(timeline: TimelineCatalog) -> str:
     return (
         f"the cluster of this restore has already written timeline {timeline.id}. Start this member only if "
-        "it has never run in it; if that cluster is lost too, restore its timeline instead"
+        "it has never run in that cluster; if that cluster is lost too, restore its timeline instead"
     )
 
 
