@@ -315,6 +315,8 @@ class Server:
             yield from self.backup.archiver.families()
             if self.backup.archiver.lacks_recipient:
                 lost.add("backup-recipient")
+            if self.backup.archiver.lacks_retention:
+                lost.add("backup-retention")
         if lost or self.backup is not None:
             yield backup_settings.protection_family(lost)
         yield from process_families()

@@ -104,6 +104,7 @@ class Archive:
         anchor: Anchor | None = None,
         uncertain_times: Iterable[Period] = (),
         accounts_index: int | None = None,
+        retention_s: int = 0,
     ) -> SegmentHeader:
         """Archive consecutive entries. Return the header that the store now has under their first index.
 
@@ -150,6 +151,7 @@ class Archive:
             previous_digest=previous.digest if previous else "",
             uncertain_times=merge_periods(periods),
             accounts_index=accounts_index,
+            retention_s=retention_s,
         )
         if self.store.create(header.name, encode_document(header) + body):
             return header

@@ -106,6 +106,7 @@ class SegmentHeader:
         previous_digest: `digest` of the segment before; empty at the beginning and behind a gap.
         uncertain_times: the latest periods of the timeline in which a clock was wrong.
         accounts_index: no later entry up to `last_index` changes users or roles; None if that is not known.
+        retention_s: the retention that the uploader used; 0 if it is not recorded.
     """
 
     timeline: str
@@ -125,6 +126,7 @@ class SegmentHeader:
     previous_digest: str
     uncertain_times: tuple[Period, ...] = ()
     accounts_index: int | None = None
+    retention_s: int = 0
 
     @property
     def name(self) -> str:
@@ -166,6 +168,7 @@ class BaseState:
         release, lease_ttl_min_s: of the member that had this state.
         anchor: the last entry with data up to `index`, if it is known.
         damage: what this base was made to replace.
+        retention_s: the retention that the member used; 0 if it is not recorded.
     """
 
     index: int
@@ -177,6 +180,7 @@ class BaseState:
     anchor: Anchor | None = None
     gap: Gap | None = None
     damage: Damage | None = None
+    retention_s: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -211,6 +215,13 @@ class BaseManifest(BaseState):
 
     def name_of(self, file: StoredFile) -> str:
         return f"{names.base_folder(self.timeline)}/{file.name}"
+
+
+def recorded_retention_s(last_segment: SegmentHeader | None, newest_base: BaseManifest | None) -> int:
+    """Return the retention in the later of two files that record one; 0 if neither does."""
+    found = [(last_segment.last_index, last_segment.retention_s)] if last_segment else []
+    found += [(newest_base.index, newest_base.retention_s)] if newest_base else []
+    return max((one for one in found if one[1]), default=(0, 0))[1]
 
 
 def _request_id(data: bytes) -> int:

@@ -326,6 +326,26 @@ def test_old_files_are_pruned_and_the_retention_stays_restorable():
     assert cluster.timeline().choose().revision == cluster.revision()
 
 
+@pytest.mark.parametrize("is_flag_set", [False, True])
+def test_only_the_flag_shortens_the_retention_of_an_archive(is_flag_set):
+    """A retention of 6 s stands for the default of the two members that take over."""
+    explicit = frozenset(["backup-retention"] if is_flag_set else [])
+    cluster = ArchivedCluster(3, backup_interval_s=0.5, backup_retention_s=6.0, explicit=explicit)
+    first, *others = cluster.machines
+    first.config = replace(first.config, backup_retention_s=1000.0)
+    cluster.start().set_down(True, *others)
+    cluster.write(2.0, pause_s=1.0)
+    first.crash()
+    cluster.set_down(False)
+    cluster.run_for(3.0)
+    cluster.archiver(others[0]).make_base(lambda _: None)
+    cluster.write(12.0, pause_s=1.0)
+    timeline = cluster.timeline()
+    assert (timeline.spans()[0].first.revision > 2) == is_flag_set
+    assert timeline.last_header().retention_s == (6 if is_flag_set else 1000)
+    assert [cluster.archiver(one).lacks_retention for one in others] == [not is_flag_set] * 2
+
+
 def test_a_clock_that_jumps_ahead_prunes_nothing_and_is_reported(clock_error_s):
     cluster = ArchivedCluster(1, backup_interval_s=0.5, backup_retention_s=20.0).start()
     cluster.write(12.0, pause_s=1.0)

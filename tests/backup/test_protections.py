@@ -51,19 +51,21 @@ def test_forgotten_flags_are_reported_until_they_are_confirmed(candidate, tmp_pa
     assert run(candidate, tmp_path, elsewhere, "--backup-recipient=none", "--backup-retention=7d")[0] == []
 
 
-def test_a_restored_member_knows_its_parent_and_that_it_was_encrypted(candidate, tmp_path, url):
-    run(candidate, tmp_path / "old", f"--backup-url={url}", ENCRYPTED)
+def test_a_restored_member_knows_its_parent_its_encryption_and_its_retention(candidate, tmp_path, url):
+    run(candidate, tmp_path / "old", f"--backup-url={url}", ENCRYPTED, "--backup-retention=30d")
     (tmp_path / "key").write_text(PRIVATE)
     restore = ("restore", url, f"--identity={tmp_path}/key", f"--data-dir={tmp_path}/new/data")
     assert ENCRYPTED in drill.run_utl("backup", *restore).output
     lost, log = run(candidate, tmp_path / "new", f"--backup-url={url}2")
-    assert (lost, "the backup is not encrypted" in log) == (["backup-recipient"], True)
+    assert (lost, "the backup is not encrypted" in log) == (["backup-recipient", "backup-retention"], True)
     (old,), (new,) = (drill.backup_json("list", one)["timelines"] for one in (url, f"{url}2"))
     assert (new["parent"], new["reason"]) == (old["id"], "a restore")
 
-    # This data has no notes, as after `snapshot restore`. The archive shows that a flag is missing.
+    # This data has no notes, as after `snapshot restore`. The archive shows that flags are missing.
     lost, log = run(candidate, tmp_path / "other", f"--backup-url={url}")
-    assert (lost, "the archive has encrypted files" in log) == (["backup-recipient"], True)
+    assert lost == ["backup-recipient", "backup-retention"]
+    assert "the archive has encrypted files" in log
+    assert "the archive's longer retention stays in use" in log
 
 
 @pytest.mark.parametrize(

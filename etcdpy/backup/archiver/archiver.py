@@ -75,9 +75,8 @@ class Archiver:
         self._timelines = Timelines(environment, self.backlog, self.report)
         self._bases = Bases(environment, self.backlog)
         self._guard = Guard(self._give_up)
-        retention_s = self.backlog.notes.settings.retention_s
         self._upkeep = Upkeep(
-            environment, self._bases, retention_s, self.report, self._guard, self._base_made
+            environment, self._bases, self.backlog.notes, self.report, self._guard, self._base_made
         )
         self._audit = Audit(environment, self.report, self._guard)
         self._wall_clock = WallClock(environment.platform)
@@ -139,6 +138,11 @@ class Archiver:
         is_declined = "backup-recipient" in self._member.config.declined
         is_refused = self.survey is not None and self.survey.is_encrypted
         return is_refused or (self._timelines.has_seen_encryption and not is_declined)
+
+    @property
+    def lacks_retention(self) -> bool:
+        """Whether this member uses a remembered retention because `--backup-retention` is not set."""
+        return self.backlog.notes.settings.retention_s > self._member.config.backup_retention_s
 
     def finish(self, done: Callable[[], None]) -> None:
         """Upload all changes so far. Call `done` after that or after a failure, not while it hangs."""
@@ -387,6 +391,7 @@ class Archiver:
             if end.index > before.end.index and not is_own_work:
                 self.is_uploader, self._is_new_leader, self._advanced_at = False, False, now
         notes, base_index = self.backlog.notes, 0 if found.base is None else found.base.index
+        notes.inherit_retention(found.retention_s)
         if notes.place and notes.place.is_in(timeline) and base_index < notes.base_index and not is_own_work:
             name = names.manifest_name(timeline.id, notes.base_index)
             self._audit.add(Damage(name, "is missing or damaged", max(found.end.index, notes.base_index)))
@@ -416,8 +421,8 @@ class Archiver:
             self._close_gap(before, str(error))
             raise NotReady from error
 
-        periods = self._wall_clock.uncertain_times
-        job = partial(_write_segment, environment, before, entries, marks, periods)
+        periods, retention_s = self._wall_clock.uncertain_times, self.backlog.notes.retention_s
+        job = partial(_write_segment, environment, before, entries, marks, periods, retention_s)
         header, damage = await in_thread(environment.worker, job)
         end = End.of_segment(header)
         if not await self._timelines.is_own(Survey(before.timeline, end), before):
@@ -457,6 +462,7 @@ def _write_segment(
     entries: list[Entry],
     marks: list[Mark],
     periods: Iterable[Period],
+    retention_s: int,
 ) -> tuple[SegmentHeader, Damage | None]:
     """Store entries behind the end of a timeline, and read the file back. This blocks."""
     archive, previous = environment.archive, survey.end.header
@@ -476,6 +482,7 @@ def _write_segment(
         anchor=survey.end.anchor,
         uncertain_times=periods,
         accounts_index=survey.end.index if accounts_index is None else accounts_index,
+        retention_s=retention_s,
     )
     try:
         archive.check_segment(header.timeline, header.first_index)

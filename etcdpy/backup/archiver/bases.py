@@ -142,9 +142,8 @@ class Bases:
             # With an earlier time, from a clock that is behind, it would be chosen for earlier moments.
             state = replace(state, time_ns=max(state.time_ns, survey.newest_time_ns))
         upload_id = names.random_id(environment.platform.randrange(1 << 64))
-        begin = partial(
-            environment.archive.begin_base, timeline, replace(state, gap=gap, damage=damage), upload_id
-        )
+        state = replace(state, gap=gap, damage=damage, retention_s=self._backlog.notes.retention_s)
+        begin = partial(environment.archive.begin_base, timeline, state, upload_id)
         self._upload = upload = _Upload(begin, environment.check_room)
         try:
             while piece := await self._read(reader):

@@ -6,11 +6,13 @@ bucket `identity`, which is in no snapshot or hash and is flushed together with 
 
 from __future__ import annotations
 
+import math
 from struct import Struct
 from typing import TYPE_CHECKING, NamedTuple
 
 from etcdpy.backend import Bucket
 from etcdpy.backup.format import Mark
+from etcdpy.durations import duration_text
 from etcdpy.server.backup_settings import PLACE_KEY, SETTINGS_KEY, Origin, Settings
 
 if TYPE_CHECKING:
@@ -60,6 +62,21 @@ class Notes:
         self.origin = Origin.read(backend)
         self._saved_settings = Settings.read(backend)
         self.settings = self._saved_settings.updated(member.config)
+
+    @property
+    def retention_s(self) -> int:
+        """The retention in use, in whole seconds that fit the archive's format."""
+        return math.ceil(min(self.settings.retention_s, 1 << 62))
+
+    def inherit_retention(self, retention_s: int) -> None:
+        """Adopt the archive's retention if it is longer, unless `--backup-retention` is set."""
+        member = self._member
+        if retention_s > self.settings.retention_s and not member.config.is_set("backup-retention"):
+            self.settings = self.settings._replace(retention_s=retention_s)
+            member.log.warn(
+                "--backup-retention is not set, so the archive's longer retention stays in use; set the flag",
+                retention=duration_text(retention_s),
+            )
 
     def save(self) -> None:
         state = self._member.state

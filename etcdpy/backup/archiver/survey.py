@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.backup import names
 from etcdpy.backup.errors import DamagedError, MissingError, NewerFormatError
-from etcdpy.backup.format import Timeline
+from etcdpy.backup.format import Timeline, recorded_retention_s
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -53,6 +53,11 @@ class Survey:
     def newest_time_ns(self) -> int:
         header = self.end.header
         return max(header.marks[-1].time_ns if header else 0, self.base.time_ns if self.base else 0)
+
+    @property
+    def retention_s(self) -> int:
+        """The retention that the timeline last recorded; 0 if it has none."""
+        return recorded_retention_s(self.end.header, self.base)
 
     @property
     def is_encrypted(self) -> bool:

@@ -153,6 +153,7 @@ class Timelines:
         """Return the first timeline of this history, and the ends of those that cannot be compared."""
         environment, place = self._environment, self._backlog.notes.place
         uncertain: list[int] = []
+        others: list[Survey] = []
         for timeline in timelines:
             if self._is_left_by_force(timeline):
                 continue
@@ -168,6 +169,10 @@ class Timelines:
                 return found, uncertain
             if is_own is None and not self._is_before_own(timeline):
                 uncertain.append(found.end.index)
+            others.append(found)
+        if others:  # a new timeline follows the latest one, so it inherits its retention
+            latest = max(others, key=lambda one: one.timeline.created_ns)
+            self._backlog.notes.inherit_retention(latest.retention_s)
         return None, uncertain
 
     async def _has(self, end: End, compared: int) -> bool | None:

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
     from etcdpy.backup.archiver.bases import Bases
     from etcdpy.backup.archiver.environment import Environment
+    from etcdpy.backup.archiver.notes import Notes
     from etcdpy.backup.archiver.report import Report
     from etcdpy.backup.archiver.survey import Survey
     from etcdpy.backup.archiver.tasks import Guard
@@ -50,7 +51,7 @@ class Upkeep:
         self,
         environment: Environment,
         bases: Bases,
-        retention_s: float,
+        notes: Notes,
         report: Report,
         guard: Guard,
         on_base: Callable[[Timeline, BaseManifest, Gap | None], None],
@@ -58,7 +59,7 @@ class Upkeep:
         self._environment = environment
         self._member = member = environment.member
         self._bases = bases
-        self._retention_s = retention_s
+        self._notes = notes
         self._requests: list[BaseCallback] = []
         self._report = report
         self._on_base = on_base
@@ -139,7 +140,7 @@ class Upkeep:
     @property
     def _base_s(self) -> float:
         """The time between two bases. A short retention needs them more often, or nothing is pruned."""
-        return min(BASE_S, max(self._retention_s, BASE_PAUSE * self._environment.interval_s))
+        return min(BASE_S, max(self._notes.settings.retention_s, BASE_PAUSE * self._environment.interval_s))
 
     def _reason_for_base(self, survey: Survey, last_index: int) -> str:
         environment, base = self._environment, survey.base
@@ -205,7 +206,7 @@ class Upkeep:
 
     async def _prune(self, newest: BaseManifest) -> None:
         environment, member = self._environment, self._member
-        length_ns, pause_ns_max = int(self._retention_s * NS_PER_S), int(BASE_S * NS_PER_S)
+        length_ns, pause_ns_max = int(self._notes.settings.retention_s * NS_PER_S), int(BASE_S * NS_PER_S)
         retention = Retention(self._trusted_ns(), length_ns, pause_ns_max)
         job = partial(prune, environment.archive, newest.timeline, retention, lambda: member.is_stopped)
         try:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.backend import Bucket
 from etcdpy.backup.catalog import time_text
+from etcdpy.backup.format import recorded_retention_s
 from etcdpy.backup.moments import choose_files
 from etcdpy.backup.replay import replayed
 from etcdpy.cluster.bootstrap import new_cluster
@@ -142,8 +143,10 @@ def _new_cluster(options: Options, replay: Replay, revision: int, *, is_alone: b
 
 
 def _notes(replay: Replay) -> list[tuple[bytes, bytes]]:
-    """Return the rows that record the new member's parent timeline and whether its backup was encrypted."""
-    origin, settings = Origin(replay.timeline.id, replay.index), Settings(bool(recipients_of(replay)))
+    """Return the rows that record the parent timeline, its encryption and its retention."""
+    timeline = replay.timeline
+    retention_s = recorded_retention_s(timeline.last_header(), timeline.bases[-1])
+    origin, settings = Origin(timeline.id, replay.index), Settings(bool(recipients_of(replay)), retention_s)
     return [(ORIGIN_KEY, origin.encode()), (SETTINGS_KEY, settings.encode())]
 
 
