@@ -170,6 +170,18 @@ def test_a_check_keeps_its_budget_and_continues_at_the_next_one():
     assert max(reads[1:]) <= 8 + 4, "the headers are read only once"
 
 
+def test_a_base_is_read_again_although_the_log_grows_faster_than_the_budget():
+    history = History()
+    base, checks, found = history.base(5), Checks(history.archive, 8, 1 << 20, lambda: False), []
+    name, files = base.name_of(base.snapshot), history.store.contents
+    for first in range(6, 36, 10):
+        history.log(first, first + 9, 1)
+        found.append(checks.run(look(history.archive, Survey.of_new(history.timeline), lists=True)))
+        if first == 6:
+            files[name] = with_last_byte_changed(files[name])
+    assert [one and one.name for one in found] == [None, None, name]
+
+
 @pytest.mark.parametrize("restarts", [True, False])
 def test_an_archive_that_has_vanished_is_reported_also_after_a_restart(restarts):
     cluster = checked_cluster(1)

@@ -38,9 +38,10 @@ class Checks:
         self._base: BaseManifest | None = None
         # The headers up to this entry were compared with a listing that had this digest.
         self._checked_index, self._listing_digest = 0, b""
-        # What the current pass has still to read: files of the base, then the log behind an entry.
+        # What the current pass still has to read: files of the base, then the log after `_read_index`.
+        # Its end is fixed when it begins, because the log may grow faster than the budget allows to read.
         self._unread_files: deque[FileReading] = deque()
-        self._read_index = 0
+        self._read_index = self._pass_end = 0
         self.has_read_all = False
 
     def run(self, survey: Survey) -> Damage | None:
@@ -54,7 +55,7 @@ class Checks:
             archive.check_base_sizes(base)
             if base != self._base:
                 self._base, self._checked_index = base, base.index
-                self._begin_pass(base)
+                self._begin_pass(base, last_index)
             catalog = TimelineCatalog(archive, timeline_id)
             self._check_log(catalog, base, last_index)
             self._read_contents(catalog, base, last_index)
@@ -73,15 +74,15 @@ class Checks:
                 raise BackupError("the check was cancelled")
         self._checked_index, self._listing_digest = last_index, _digest(catalog, base.index, last_index)
 
-    def _begin_pass(self, base: BaseManifest) -> None:
+    def _begin_pass(self, base: BaseManifest, last_index: int) -> None:
         self._unread_files = deque(FileReading(base.name_of(file), file) for file in base.files)
-        self._read_index, self.has_read_all = base.index, False
+        self._read_index, self._pass_end, self.has_read_all = base.index, last_index, False
 
     def _read_contents(self, catalog: TimelineCatalog, base: BaseManifest, last_index: int) -> None:
         if self.has_read_all:
-            self._begin_pass(base)
+            self._begin_pass(base, last_index)
         requests = size = 0
-        while self._unread_files or self._read_index < last_index:
+        while self._unread_files or self._read_index < self._pass_end:
             if requests >= self._requests_max or size >= self._bytes_max or self._should_stop():
                 return
             size += self._read_piece_of_base() if self._unread_files else self._read_segment(catalog)
