@@ -341,7 +341,7 @@ class BaseWriter:
         self._files[0].write(data)
 
     def finish(self, v2_data: bytes = b"") -> BaseManifest:
-        """Read the upload back, and then create its manifest. Return the manifest that the store now has.
+        """Read the upload back, create its manifest, and return the manifest as it is read back.
 
         If another member has stored a base of this index first, that is its manifest.
         """
@@ -361,8 +361,7 @@ class BaseWriter:
         )
         archive.check_base(manifest)
         self._may_be_listed = True  # a request that fails may still arrive
-        if archive.store.create(manifest.name, encode_document(manifest)):
-            return manifest
+        archive.store.create(manifest.name, encode_document(manifest))
         existing = archive.read_manifest(manifest.timeline, manifest.index)
         self._may_be_listed = existing.snapshot.name == snapshot.name
         return existing

@@ -285,8 +285,8 @@ class TimelineCatalog:
 
         `advance` is called for each.
         """
-        previous = self.covering(after_index) if after_index else None
-        indexes = self.listed(after_index, self._listed_index_max)
+        previous, first = None, self.covering(after_index) if after_index else None
+        indexes = self.listed(first.first_index - 1 if first else after_index, self._listed_index_max)
         ahead = self._read_ahead(self._check_header, indexes)
         for first_index in indexes:
             advance()

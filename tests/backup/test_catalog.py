@@ -144,6 +144,15 @@ def test_segments_that_overlap_behind_a_gap_are_read_once(history):
     assert read_moment(catalog) == (80, history.entries(81, 110))
 
 
+def test_the_size_of_the_segment_around_the_newest_base_is_checked(history):
+    history.base(95)
+    name = names.segment_name(history.id, 91)
+    history.store.contents[name] = history.store.contents[name][:-1]
+    (catalog := history.catalog()).check_sizes()
+    assert "is truncated" in catalog.describe()
+    assert ranges(catalog)[-1] == (95, 95)
+
+
 def test_several_timelines_demand_a_choice_unless_they_are_empty(history):
     stray = History(history.store, OTHER_ID)
     history.store.contents |= {"notes/todo": b"", f"{history.id}/log/README": b"", "probe": b""}

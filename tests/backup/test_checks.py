@@ -153,6 +153,20 @@ def test_a_segment_that_the_store_changes_is_found_at_once():
     assert can_restore(cluster)
 
 
+def test_a_manifest_that_the_store_changes_is_found_at_once():
+    def change(operation, name):
+        if operation == "create" and "/base/" in name:
+            store.contents[name], store.after = store.contents[name][:-5], None
+
+    cluster = ArchivedCluster(1).start()
+    (store,) = cluster.backups.stores.values()
+    store.after = change
+    cluster.run_for(2.0)
+    assert (cluster.metric("failures_total"), cluster.metric("last_base_timestamp_seconds")) == ([1], [0])
+    cluster.settle()
+    assert can_restore(cluster)
+
+
 def test_a_check_keeps_its_budget_and_continues_at_the_next_one():
     history = History()
     history.base(5)

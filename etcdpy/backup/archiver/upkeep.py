@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.backup.archiver.tasks import Task, in_thread
-from etcdpy.backup.errors import BackupError
+from etcdpy.backup.errors import BackupError, DamagedError
 from etcdpy.backup.retention import Retention, prune
 from etcdpy.server.apply.alarms import CORRUPT
 from etcdpy.server.runtime import NS_PER_S
@@ -67,6 +67,7 @@ class Upkeep:
         self.is_closing_gap = False
         self._retry_at = self._next_base_at = self._prune_at = -math.inf
         self._retry_s = 0.0
+        self._needs_new_index = False  # a damaged manifest may occupy the name of the last attempt
         self._pruned_base = ""  # the newest base, if nothing more can be pruned until there is another
         # Sums over the segments that this member has seen.
         self._entries = self._entry_bytes = 0
@@ -172,7 +173,7 @@ class Upkeep:
     ) -> None:
         clock, interval_s = self._member.clock, self._environment.interval_s
         started_at, self.is_closing_gap = clock(), gap is not None
-        is_fresh = damage is not None or bool(requests)
+        is_fresh = damage is not None or bool(requests) or self._needs_new_index
         try:
             self._environment.check_encryption(survey)
             if is_fresh and self._member.state.alarms.is_active(CORRUPT):
@@ -181,12 +182,13 @@ class Upkeep:
         except BackupError as error:
             self._retry_s = min(max(2 * self._retry_s, interval_s), RETRY_S_MAX)
             self._retry_at, self.is_closing_gap = clock() + self._retry_s, False
+            self._needs_new_index |= isinstance(error, DamagedError)
             self._report.failed("make a base", error)
             for done in requests:
                 done(error)
             return
         self._retry_s, self._next_base_at = 0.0, clock() + BASE_PAUSE * interval_s
-        self.is_closing_gap = False
+        self.is_closing_gap = self._needs_new_index = False
         self._report.succeeded("make a base")
         self._report.base_made(base, gap, reason, clock() - started_at)
         self._on_base(survey.timeline, base, gap)
