@@ -15,6 +15,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from etcdpy.backup import names
+from etcdpy.backup.archive import CLOCK_SKEW_NS_MAX
 from etcdpy.backup.errors import BackupError, DamagedError, MissingError, NewerFormatError, NotRestorableError
 from etcdpy.backup.format import Mark, Timeline
 from etcdpy.backup.threads import ReadAhead
@@ -36,6 +37,8 @@ CACHED_HEADERS_MAX: Final = 64
 # `spans` reads all headers up to these numbers of segments, which takes a few seconds.
 CHECKED_REMOTE_MAX: Final = 2_000
 CHECKED_LOCAL_MAX: Final = 10_000
+# Number of derived ids with which a timeline is compared to recognise one of release 0.1.
+DERIVED_IDS_MAX: Final = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,14 +198,39 @@ class TimelineCatalog:
         marks = [one for one in (*following.marks, *(further.marks if further else ())) if one.index > index]
         return any(a.time_ns == b.time_ns and a.revision < b.revision for a, b in pairwise(marks))
 
+    def mixing_warnings(self) -> list[str]:
+        """Return a warning if a copy of the archive seems to have merged two timelines of release 0.1.
+
+        That release reuses the id of a deleted timeline. The remaining files of the deleted one then have
+        higher indexes, but earlier times, than a base of its successor.
+        """
+        cluster_id = self.timeline.cluster_id
+        if all(names.derived_id(cluster_id, number) != self.id for number in range(DERIVED_IDS_MAX)):
+            return []
+        marks = [base.mark for base in self.bases]
+        if (header := self.last_header()) is not None and marks and header.last_index > marks[-1].index:
+            marks.append(header.marks[-1])
+        return [
+            f"timeline {self.id} may mix two clusters, unless a clock was wrong: revision {higher.revision} "
+            f"({time_text(higher.time_ns)}) is older than revision {lower.revision} "
+            f"({time_text(lower.time_ns)}). Check the restored data, or choose by revision"
+            for lower, higher in pairwise(marks)
+            if higher.time_ns < lower.time_ns - CLOCK_SKEW_NS_MAX
+        ][:1]
+
     def entries(self, after_index: int, last_index: int) -> Iterator[tuple[SegmentHeader, list[Entry]]]:
         """Yield the entries behind `after_index` up to `last_index`, one segment at a time.
 
         Raises DamagedError, which belongs into `exclude`, if a segment is missing or does not fit.
         """
         read = functools.partial(self.archive.check_segment, self.id)
+        entries: list[Entry] = []
         for header, body in self._follow(read, self.size_of, after_index, last_index):
-            entries = self.archive.unpack_segment(header, body)
+            previous, entries = entries, self.archive.unpack_segment(header, body)
+            shared = min(after_index + 1 - header.first_index, len(previous))
+            if shared and previous[-shared:] != entries[: after_index + 1 - header.first_index][-shared:]:
+                problem = "differs from the segment that it overlaps: they are of different histories"
+                raise DamagedError(header.name, problem)
             yield header, entries[max(after_index + 1 - header.first_index, 0) :][: last_index - after_index]
             after_index = header.last_index
 
@@ -338,6 +366,7 @@ class TimelineCatalog:
         if not spans:
             lines[0] += " nothing: it has no usable base"
         lines += [f"  {error}" for error in self.problems.values() if str(error) not in "".join(lines)][:10]
+        lines += [f"  Warning: {warning}" for warning in self.mixing_warnings()]
         if not self.is_checked:
             lines.append("  if no other file is damaged; `etcdpyutl backup verify` checks all of them")
         return "\n".join(map(printable, lines))

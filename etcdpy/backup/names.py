@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from typing import Final
 
@@ -32,6 +33,11 @@ def segment_name(timeline_id: str, first_index: int) -> str:
 
 def manifest_name(timeline_id: str, index: int) -> str:
     return f"{base_folder(timeline_id)}/{index:020}.json"
+
+
+def derived_id(cluster_id: int, number: int) -> str:
+    """Return the id that release 0.1 gives to a cluster's timeline: the first free one, from number 0."""
+    return hashlib.sha256(b"%x/%d" % (cluster_id, number)).hexdigest()[:16]
 
 
 def random_id(number: int) -> str:

@@ -145,7 +145,8 @@ def _attempt(
                 f"the entry with index {choice.last_index} has revision {state.store.revision}, "
                 f"not {choice.revision}\n{timeline.describe()}"
             )
-        yield Replay(state, timeline, directory, base, choice.mark or mark, tuple(choice.time_warnings()))
+        warnings = (*choice.time_warnings(), *timeline.mixing_warnings())
+        yield Replay(state, timeline, directory, base, choice.mark or mark, warnings)
 
 
 def _choose_without(error: DamagedError, timeline: TimelineCatalog, moment: Moment, failed: Choice) -> Choice:

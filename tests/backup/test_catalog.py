@@ -144,6 +144,33 @@ def test_segments_that_overlap_behind_a_gap_are_read_once(history):
     assert read_moment(catalog) == (80, history.entries(81, 110))
 
 
+@pytest.mark.parametrize("first", [41, 48, 55])
+def test_overlapping_segments_of_another_history_are_refused(first):
+    history, other = History(), History(salt=b"other")
+    history.base(5)
+    history.segment(6, 45)
+    history.segment(46, 55)
+    other.segment(first, 60)
+    history.store.contents |= other.store.contents
+    with pytest.raises(DamagedError, match="different histories"):
+        read_moment(history.catalog())
+
+
+@pytest.mark.parametrize("has_later_base", [True, False])
+def test_two_clusters_under_one_id_of_release_0_1_get_a_warning(has_later_base):
+    """A copy of the archive still has the files of the first cluster, whose timeline was deleted."""
+    old = History(timeline_id=names.derived_id(0xC1, 1))
+    old.base(5)
+    old.log(6, 55)
+    if has_later_base:
+        old.base(35)
+    assert "may mix" not in old.catalog().describe()
+    new = History(timeline_id=old.id, salt=b"new")
+    new.archive.write_base(new.timeline, replace(base_state(5), time_ns=1000 * SECOND), [b"new"])
+    old.store.contents |= new.store.contents
+    assert "may mix two clusters" in old.catalog().describe()
+
+
 def test_the_size_of_the_segment_around_the_newest_base_is_checked(history):
     history.base(95)
     name = names.segment_name(history.id, 91)

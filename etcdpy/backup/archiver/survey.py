@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import count
@@ -97,9 +96,7 @@ def find_timelines(archive: Archive, cluster_id: int, expected: Iterable[str]) -
             found[timeline_id] = _read_timeline(archive, timeline_id, lists=False)
         return not found[timeline_id]
 
-    # Release 0.1 gives these ids to its timelines.
-    ids = (hashlib.sha256(b"%x/%d" % (cluster_id, number)).hexdigest()[:16] for number in count())
-    free_id = next(filter(is_free, ids))
+    free_id = next(filter(is_free, (names.derived_id(cluster_id, number) for number in count())))
     readable = [one for one in found.values() if isinstance(one, Timeline)]
     claims = [one for one in readable if one.is_claim and one.cluster_id == cluster_id]
     unlisted = sorted(filter(names.TIMELINE_ID.fullmatch, {one.parent for one in claims} - set(found)))
