@@ -29,7 +29,7 @@ SECONDS_MAX = 30
 
 
 def measure(files: dict[str, bytes], data_dir: Path, latency_s: float, outage_s: float) -> dict[str, float]:
-    """Return the duration of a restore, its CPU time and its number of requests."""
+    """Return the duration of a restore, its CPU time, that of the mock, and its number of requests."""
     outage_end: list[float] = []
 
     def maybe_fail(_name: str) -> int | None:
@@ -41,11 +41,14 @@ def measure(files: dict[str, bytes], data_dir: Path, latency_s: float, outage_s:
         server.latency_s, server.before = latency_s, maybe_fail
         command = [sys.executable, "-m", "etcdpy.utl.main", "backup", "restore", server.url]
         began, cpu_began = time.perf_counter(), sum(os.times()[2:4])
+        mock_began = time.process_time()
         subprocess.run([*command, f"--data-dir={data_dir}"], check=True, stdout=subprocess.DEVNULL)
         seconds, cpu_seconds = time.perf_counter() - began, sum(os.times()[2:4]) - cpu_began
         return {
             "seconds": round(seconds, 1),
             "cpu_seconds": round(cpu_seconds, 1),
+            "mock_cpu_seconds": round(time.process_time() - mock_began, 1),
+            "load_average": round(os.getloadavg()[0], 1),
             "requests": len(server.requests),
         }
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import functools
 from array import array
 from bisect import bisect_left, bisect_right
+from contextlib import closing
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
@@ -315,20 +316,20 @@ class TimelineCatalog:
         """
         previous, first = None, self.covering(after_index) if after_index else None
         indexes = self.listed(first.first_index - 1 if first else after_index, self._listed_index_max)
-        ahead = self._read_ahead(self._check_header, indexes)
-        for first_index in indexes:
-            advance()
-            try:
-                header = ahead.get(first_index)
-                self._check_link(previous, header)
-            except (DamagedError, NewerFormatError) as error:
-                self.problems.setdefault(names.segment_name(self.id, first_index), error)
-                self._drop_segment(first_index)
-                continue
-            if previous is not None and first_index > previous.last_index + 1:
-                self._holes.add(previous.last_index + 1)
-            if previous is None or header.last_index > previous.last_index:
-                previous = header
+        with self._read_ahead(self._check_header, indexes) as ahead:
+            for first_index in indexes:
+                advance()
+                try:
+                    header = ahead.get(first_index)
+                    self._check_link(previous, header)
+                except (DamagedError, NewerFormatError) as error:
+                    self.problems.setdefault(names.segment_name(self.id, first_index), error)
+                    self._drop_segment(first_index)
+                    continue
+                if previous is not None and first_index > previous.last_index + 1:
+                    self._holes.add(previous.last_index + 1)
+                if previous is None or header.last_index > previous.last_index:
+                    previous = header
         self.is_checked |= not after_index
 
     def check_sizes(self) -> None:
@@ -474,18 +475,18 @@ class TimelineCatalog:
         last_index: int,
     ) -> Iterator[tuple[SegmentHeader, bytes]]:
         """Yield what `read` returns for each segment of a part of the log."""
-        ahead = self._read_ahead(read, self.listed(after_index, last_index), size_of)
-        previous, index = None, after_index + 1
-        while index <= last_index:
-            header, body = ahead.get(self.segment_with(index))
-            self._check_link(previous, header)
-            yield header, body
-            previous, index = header, header.last_index + 1
+        with self._read_ahead(read, self.listed(after_index, last_index), size_of) as ahead:
+            previous, index = None, after_index + 1
+            while index <= last_index:
+                header, body = ahead.get(self.segment_with(index))
+                self._check_link(previous, header)
+                yield header, body
+                previous, index = header, header.last_index + 1
 
     def _read_ahead(
         self, read: Callable[[int], T], indexes: array[int], size_of: Callable[[int], int] = lambda _: 0
-    ) -> ReadAhead[T]:
-        return ReadAhead(read, indexes if self.archive.store.is_remote else (), size_of)
+    ) -> closing[ReadAhead[T]]:
+        return closing(ReadAhead(read, indexes if self.archive.store.is_remote else (), size_of))
 
     def _check_header(self, first_index: int) -> SegmentHeader:
         return self.archive.check_header(self.id, first_index, self.size_of(first_index))

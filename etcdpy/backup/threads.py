@@ -5,7 +5,9 @@ from __future__ import annotations
 import queue
 import threading
 from bisect import bisect_left
+from collections import deque
 from concurrent.futures import Future
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 if TYPE_CHECKING:
@@ -21,6 +23,8 @@ AHEAD_BYTES_MAX: Final = 64 << 20
 class ReadAhead(Generic[T]):
     """Reads numbered files before they are needed. An error is raised only if its file is requested.
 
+    The threads are reused until `close`: starting one waits for the scheduler, which is slow under load.
+
     Args:
         keys: the files that will probably be requested, in ascending order.
         size_of: returns the memory that the result for a key takes.
@@ -32,33 +36,56 @@ class ReadAhead(Generic[T]):
         self._read = read
         self._keys = keys
         self._size_of = size_of
-        self._started: dict[int, Future[T]] = {}
+        self._started: deque[tuple[int, int, Future[T]]] = deque()  # key, size and result
+        self._started_bytes = self._next_position = self._threads = 0
+        self._jobs: queue.SimpleQueue[tuple[int, Future[T]] | None] = queue.SimpleQueue()
 
     def get(self, key: int) -> T:
-        """Return the result for a key, and begin to read the following ones."""
-        position, size, wanted = bisect_left(self._keys, key), 0, {}
-        for one in self._keys[position : position + AHEAD_FILES_MAX]:
-            size += self._size_of(one)
-            if size > AHEAD_BYTES_MAX:
+        """Return the result for a key, and start to read the following ones."""
+        started, keys = self._started, self._keys
+        while started and started[0][0] < key:
+            self._take()
+        self._next_position = max(self._next_position, bisect_left(keys, key))
+        while len(started) < AHEAD_FILES_MAX and self._next_position < len(keys):
+            if not self._start(keys[self._next_position]):
                 break
-            wanted[one] = self._started.get(one) or self._start(one)
-        self._started = wanted
-        return wanted.pop(key).result() if key in wanted else self._read(key)
+            self._next_position += 1
+        return self._take().result() if started and started[0][0] == key else self._read(key)
 
-    def _start(self, key: int) -> Future[T]:
-        future: Future[T] = Future()
+    def close(self) -> None:
+        """Let the threads exit after their reads. This does not wait for them."""
+        for _ in range(self._threads):
+            self._jobs.put(None)
 
-        def run() -> None:
-            try:
-                future.set_result(self._read(key))
-            except BaseException as error:  # noqa: BLE001 - raised in the thread that needs the result
-                future.set_exception(error)
-
-        try:
-            threading.Thread(target=run, name="backup-read", daemon=True).start()
-        except RuntimeError:  # the limit of threads or of address space
-            run()
+    def _take(self) -> Future[T]:
+        _, size, future = self._started.popleft()
+        self._started_bytes -= size
         return future
+
+    def _start(self, key: int) -> bool:
+        """Start to read a file. Return False if it exceeds the memory limit or there is no thread."""
+        size = self._size_of(key)
+        if self._started_bytes + size > AHEAD_BYTES_MAX:
+            return False
+        if self._threads <= len(self._started):
+            with suppress(RuntimeError):  # the limit of threads or of address space
+                threading.Thread(target=self._work, name="backup-read", daemon=True).start()
+                self._threads += 1
+        if not self._threads:
+            return False
+        future: Future[T] = Future()
+        self._started.append((key, size, future))
+        self._started_bytes += size
+        self._jobs.put((key, future))
+        return True
+
+    def _work(self) -> None:
+        while (job := self._jobs.get()) is not None:
+            try:
+                job[1].set_result(self._read(job[0]))
+            except BaseException as error:  # noqa: BLE001 - raised in the thread that needs the result
+                job[1].set_exception(error)
+            del job  # an idle thread must not keep a result in memory
 
 
 class Feeder:

@@ -4,6 +4,7 @@ import itertools
 import ssl
 import threading
 from array import array
+from contextlib import closing
 
 import pytest
 
@@ -80,10 +81,22 @@ def test_reading_ahead_is_bounded_and_hides_the_errors_of_unused_files():
         started = []
         ahead = threads.ReadAhead(read, array("Q", range(1000)), lambda _, size=size: size)
         assert ahead.get(1) == -0.5
+        ahead.close()
         for thread in threading.enumerate():
             if thread.name == "backup-read":
                 thread.join()
         assert sorted(started) == list(range(1, 1 + count))
+
+
+def test_reading_ahead_reuses_its_threads_and_accepts_keys_that_are_skipped_or_not_listed():
+    def read(key):
+        readers.add(threading.current_thread())
+        return key
+
+    readers, wanted = set(), [1, *range(2, 200, 2), 201, 500, 998, 1001]
+    with closing(threads.ReadAhead(read, range(2, 1000, 2))) as ahead:
+        assert list(map(ahead.get, wanted)) == wanted
+    assert 1 < len(readers) <= threads.AHEAD_FILES_MAX + 1
 
 
 def test_a_private_ca_is_named_and_can_be_trusted(tmp_path, monkeypatch):
