@@ -26,9 +26,9 @@ CHECK_S = 10.0  # stands for the hour
 INTERVAL_S = 0.5
 
 
-def checked_cluster(size, seed=1):
+def checked_cluster(size, seed=1, check_s=CHECK_S):
     cluster = ArchivedCluster(size, seed=seed, backup_interval_s=INTERVAL_S)
-    cluster.backups.limits = Limits(check_s=CHECK_S)
+    cluster.backups.limits = Limits(check_s=check_s)
     return cluster.start()
 
 
@@ -73,11 +73,12 @@ def damage(files, rng):
 
 
 @pytest.mark.sized
-def test_random_damage_raises_the_alert_and_is_replaced_by_a_base():
-    outcomes = Counter()
-    for seed in range(sized(3, 60)):
+@pytest.mark.parametrize("first_seed", range(0, sized(1, 60), 10))
+def test_random_damage_raises_the_alert_and_is_replaced_by_a_base(first_seed):
+    outcomes, check_s = Counter(), 2.0  # each simulated second costs the members' heartbeats
+    for seed in range(first_seed, first_seed + sized(3, 10)):
         rng = random.Random(seed)
-        cluster = checked_cluster(3 if seed % 3 == 2 else 1, seed)
+        cluster = checked_cluster(3 if seed % 3 == 2 else 1, seed, check_s)
         for _ in range(4):
             cluster.write(2.0, value=rng.randbytes(20))
             cluster.settle()
@@ -87,7 +88,7 @@ def test_random_damage_raises_the_alert_and_is_replaced_by_a_base():
                 (machine := rng.choice(cluster.machines)).crash()
                 cluster.start(machine)
             cluster.write(rng.choice((0.0, 2.0)))
-            cluster.run_for(CHECK_S + 3)
+            cluster.run_for(check_s + 3)
             # EtcdBackupDamaged, and EtcdBackupLags for a timeline that has no base.
             is_damaged = max(cluster.metric("damaged")) or min(cluster.metric("unarchived_age_seconds")) > 0
             is_restored = can_restore(cluster)
