@@ -56,7 +56,9 @@ class DirectoryStore:
             try:
                 with path.open("rb") as file:
                     file.seek(start)
-                    return file.read(length)
+                    # `read` allocates the requested length, which is usually far above the file's size.
+                    rest = max(os.fstat(file.fileno()).st_size - start, 0)
+                    return file.read(rest if length is None else min(length, rest))
             except (*_ABSENT, IsADirectoryError):
                 raise MissingError(name) from None
 
