@@ -153,7 +153,6 @@ class Timelines:
         """Return the first timeline of this history, and the ends of those that cannot be compared."""
         environment, place = self._environment, self._backlog.notes.place
         uncertain: list[int] = []
-        others: list[Survey] = []
         for timeline in timelines:
             if self._is_left_by_force(timeline):
                 continue
@@ -169,10 +168,6 @@ class Timelines:
                 return found, uncertain
             if is_own is None and not self._is_before_own(timeline):
                 uncertain.append(found.end.index)
-            others.append(found)
-        if others:  # a new timeline follows the latest one, so it inherits its retention
-            latest = max(others, key=lambda one: one.timeline.created_ns)
-            self._backlog.notes.inherit_retention(latest.retention_s)
         return None, uncertain
 
     async def _has(self, end: End, compared: int) -> bool | None:
@@ -257,6 +252,7 @@ class Timelines:
         await self.probe()
         # An attempt that has failed may still arrive.
         if self.created is None or not self._is_creating:
+            await self._inherit_retention(listing.all)
             self.created, self._is_creating = self._new_timeline(listing, start), True
         timeline = self.created
         if self._claim not in listing.claims and len(member.state.membership.members) > 1:
@@ -268,6 +264,15 @@ class Timelines:
                 parent=timeline.id,
             )
         await in_thread(environment.worker, partial(environment.archive.create_timeline, timeline))
+
+    async def _inherit_retention(self, timelines: list[Timeline]) -> None:
+        """Adopt the retention of the archive's latest timeline, which the new one succeeds."""
+        environment = self._environment
+        if timelines and not self._member.config.is_set("backup-retention"):
+            latest = Survey.of_new(max(timelines, key=lambda one: one.created_ns))
+            job = partial(look, environment.archive, latest, lists=True)
+            if (found := await in_thread(environment.worker, job)) is not None:
+                self._backlog.notes.inherit_retention(found.retention_s)
 
     def _new_timeline(self, listing: Listing, start: End | None) -> Timeline:
         platform, member, backlog = self._environment.platform, self._member, self._backlog
