@@ -1,7 +1,7 @@
-"""Assembles a running member from a configuration: starts, serves and stops it, also inside other programs.
+"""Builds a member from a configuration, then starts and stops it. Programs can use this to embed one.
 
-`run` runs a member until a signal ends it. `start` starts a `Server` on the running event loop. `member` is a
-context manager for tests, with free ports and a temporary directory.
+`run` runs a member until it receives a signal. `start` starts a `Server` on the running event loop. `member`
+is a context manager for tests, with free ports and a temporary directory.
 """
 
 from __future__ import annotations
@@ -81,12 +81,11 @@ if TYPE_CHECKING:
     from etcdpy.tracing.tracing import Tracing
 
 SWITCH_INTERVAL_S = 0.000_5
-# Requests create no reference cycles, so the default of a collection after every 700 allocations only costs
-# time.
+# Requests create no reference cycles, so the default (a collection every 700 allocations) only wastes time.
 GC_THRESHOLD = 50_000
-# Passwords are hashed on each CPU that the member may use, up to this number: 600 logins per second.
+# Password hashing uses one thread per available CPU, up to this limit (about 600 logins per second).
 LOGIN_THREADS_MAX = 32
-# Exit status of a member whose disk has failed or that met a bug.
+# Exit status after a disk failure or an internal error.
 EXIT_FAILURE = 1
 EXIT_REMOVED = 0
 
@@ -95,8 +94,7 @@ class StartFailed(Exception):
     """A member cannot start with the requested settings."""
 
 
-# Errors that are logged in one line when a member cannot start. Anything else is a bug and shows its
-# traceback.
+# Startup errors that are logged as a single line. Any other exception is a bug and prints a traceback.
 StartError = (
     bootstrap.DataDirectoryError,
     BootstrapError,
@@ -113,14 +111,14 @@ StartError = (
 
 
 class Server:
-    """A running member with its ports. Created by `start`.
+    """A running member with its listeners. Created by `start`.
 
     Attributes:
-        member: the member itself.
+        member: the `Member` instance.
         client_urls: the URLs of the client listeners, with the ports that were actually bound.
-        failed: resolves with the error when the member cannot continue.
-        backup: the continuous backup, with `--backup-url`.
-        peers: the listener and the connections for other members.
+        failed: a future that resolves with the error when the member cannot continue.
+        backup: the continuous backup, if `--backup-url` is set.
+        peers: the peer listener and the connections to other members.
     """
 
     def __init__(
@@ -162,7 +160,7 @@ class Server:
         host = LocalMemberAdapter(self.member, runtime.hashing, runtime.snapshots, databases.received)
         self.peers = PeerPort(host, self.member, log, tls)
         transport = self.peers.transport
-        # Only `/v2/stats` shows these numbers.
+        # These statistics are only used by `/v2/stats`.
         statistics = Statistics(self.member, transport, time.time_ns) if config.enable_v2 else None
         host.observer = statistics
         runtime.connect(self._disk, statistics or transport, transport, self.peers.calls)
@@ -191,12 +189,12 @@ class Server:
         return [] if self._listeners is None else self._listeners.urls
 
     def attach_backup(self, backup: Backup) -> None:
-        """Archive what the member applies. Call this before `serve`."""
+        """Enable continuous backup of the changes that the member applies. Call this before `serve`."""
         backup.attach(self._runtime, self._platform)
         self.backup = backup
 
     async def serve(self) -> None:
-        """Start the member, wait until the cluster has a leader that knows it, then open the client port."""
+        """Start the member, wait until it has published its attributes, then open the client port."""
         published = self._loop.create_future()
         background = self.member.background
         background.publishing.on_published = lambda: None if published.done() else published.set_result(None)
@@ -264,7 +262,7 @@ class Server:
             )
 
     async def _maybe_defragment(self) -> None:
-        """Defragment the backend before clients connect, if the flag is set and it frees enough space."""
+        """Defragment the backend at startup if the reclaimable space reaches the configured threshold."""
         threshold_megabytes = self.config.bootstrap_defrag_threshold_megabytes
         backend = self.member.state.backend
         if not threshold_megabytes or not is_worthwhile(backend, self.log, threshold_megabytes):
@@ -272,13 +270,14 @@ class Server:
         ended: asyncio.Future[Exception | None] = self._loop.create_future()
         defragment(backend, self.log, time.monotonic, ended.set_result)
         await ended
-        if backend.failure is not None:  # any other error has left the database unchanged
+        if backend.failure is not None:  # other errors leave the database unchanged
             raise backend.failure
 
     async def _apply_log(self) -> None:
-        """Apply all committed entries before the peer port starts.
+        """Apply all committed entries before the peer port opens.
 
-        Those of a forced new cluster remove the other members, which may still run and must not be heard.
+        With `--force-new-cluster`, these entries remove the other members. Those members may still be
+        running, and their messages must not be accepted.
         """
         applied: asyncio.Future[Exception | None] = self._loop.create_future()
         self.member.when_caught_up(applied.set_result)
@@ -286,7 +285,7 @@ class Server:
         await _first(applied, self.failed)
 
     async def _become_voter(self) -> None:
-        """Wait for the promotion. The client port opens afterwards, so a healthy member is one that votes."""
+        """Wait for promotion to voter. The client port opens afterwards, so a healthy member is a voter."""
         from etcdpy.join.joiner import promote
 
         promotion = self._loop.create_task(promote(self.member, self.log, self.root_password))
@@ -307,7 +306,7 @@ class Server:
             raise StartFailed(f"failed to create the root user: {error_text(error)}") from error
 
     def _metric_families(self) -> Iterator[Family]:
-        """Return all metrics except those of the client port."""
+        """Yield all metrics except the client port's."""
         yield from member_families(self.member, self._runtime.storage, time.time_ns() // NS_PER_S)
         yield from self.peers.transport.metrics.families()
         lost = set(self._lost_protections)
@@ -331,7 +330,7 @@ class Server:
         self.log.info("initial corruption checking passed; no corruption")
 
     async def _shorten_first_election(self) -> None:
-        """Skip ticks once the peers are connected, so that a new member waits less for its first election."""
+        """Fast-forward the election timer once the peers are connected, to speed up the first election."""
         if not self.member.node.is_alone and await self.peers.wait_for_peers():
             self.member.run(self._runtime.skip_ticks)
 
@@ -339,15 +338,15 @@ class Server:
         if not self.failed.done():
             self.failed.set_result(error)
 
-    # Stopping.
+    # Shutdown.
 
     @property
     def _is_broken(self) -> bool:
-        """Whether the member has met an error after which it must not write any more."""
+        """Whether the member has hit a fatal error and must not write to disk anymore."""
         return self.failed.done() and not isinstance(self.failed.result(), PermanentlyRemoved)
 
     async def _transfer_leadership(self) -> None:
-        """Transfer the leadership before stopping, so that the cluster needs no election timeout."""
+        """Transfer leadership before stopping, so that the cluster need not wait for an election timeout."""
         member = self.member
         if not member.is_leader or self._is_broken:
             return
@@ -363,7 +362,7 @@ class Server:
             self.log.warn("leadership transfer failed", error=error)
 
     async def stop(self) -> None:
-        """Stop cleanly: reject new calls, finish the running ones, flush everything, unlock the directory."""
+        """Stop gracefully: reject new RPCs, finish running ones, flush, and unlock the data directory."""
         if self._console is not None:
             await self._console.stop()
         if self._listeners is not None:
@@ -381,7 +380,7 @@ class Server:
         self._runtime.storage.close()
         backend = self.member.state.backend
         if self._is_broken:
-            backend.abandon()  # the write-ahead log has everything that is missing there
+            backend.abandon()  # unflushed changes are replayed from the WAL
         else:
             try:
                 backend.close()
@@ -399,12 +398,12 @@ async def start(
     *,
     root_password: str = "",
 ) -> Server:
-    """Start a member on the running event loop and return once it serves, or has failed (`Server.failed`).
+    """Start a member on the running event loop. Return once it is serving or has failed (`Server.failed`).
 
     Args:
-        root_password: a new cluster starts with authentication enabled and this password for root. It also is
-            the default password for `config.join`.
-        srv: resolves `--discovery-srv`, instead of the machine's DNS servers.
+        root_password: if set, a new cluster starts with authentication enabled and this root password. It is
+            also the default password for `config.join`.
+        srv: the resolver for `--discovery-srv`. The default uses the system's DNS servers.
 
     Raises:
         bootstrap.DataDirectoryError: the data directory cannot be used.
@@ -446,7 +445,7 @@ async def start(
 
 
 async def _check_force(config: Config, log: Logger, tls: PeerTls | None) -> None:
-    """Raise BootstrapError if `--force-new-cluster` is left over and would remove a running voter."""
+    """Raise BootstrapError if a leftover `--force-new-cluster` flag would remove a running voter."""
     from etcdpy.join.force_check import check_force
 
     where, files = bootstrap.layout(config), wal.RealFiles(unsafe_no_fsync=config.unsafe_no_fsync)
@@ -462,17 +461,18 @@ def _databases_before_start(config: Config, log: Logger) -> DatabaseFiles:
 
 
 async def _join(config: Config, log: Logger, tls: PeerTls | None, root_password: str) -> Server:
-    """Create the server of a member with `--join`. Without data, wait until it has a place in a cluster."""
+    """Create the server for `--join`. A member without data first waits to join or bootstrap a cluster."""
     from etcdpy.join.founding import is_founder
 
     if bootstrap.has_data(config):
         server = Server(config, log, None, tls)
     else:
-        # Imported here because it needs the gRPC library, which a member otherwise runs without.
+        # Imported here because it needs the gRPC library, which the server does not otherwise load.
         from etcdpy.join.decision import Found
         from etcdpy.join.joiner import find_place
 
-        # A member whose log is only in another place must fail before it has removed itself.
+        # If the database exists but the WAL is misplaced, fail before this member removes itself from the
+        # cluster.
         where = bootstrap.layout(config)
         with explained(where.backend):
             bootstrap.check_no_database(where, _databases_before_start(config, log))
@@ -501,7 +501,7 @@ def run(config: Config, log: Logger, root_password: str = "") -> int:
     if descriptors_max() <= RESERVED_DESCRIPTORS:
         limits = {"limit": descriptors_max(), "recommended-limit": RESERVED_DESCRIPTORS}
         log.fatal("file descriptor limit of etcd process is too low; please set higher", **limits)
-    # A thread that returns from the disk waits this long until the event loop releases the interpreter lock.
+    # Limits how long a thread that finishes disk I/O waits for the event loop to release the GIL.
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
@@ -517,7 +517,7 @@ async def _run(config: Config, log: Logger, root_password: str) -> signal.Signal
     faults = ExceptionHandler(log)
     loop.set_exception_handler(faults)
     signalled = process.stop_signal()
-    # The first member of a new cluster waits here for the others; a signal must be able to stop it.
+    # The first member of a new cluster waits here for its peers, so a signal must be able to interrupt it.
     starting = loop.create_task(start(config, log, root_password=root_password))
     await _first(signalled, starting)
     if not starting.done():
@@ -551,7 +551,7 @@ async def _run(config: Config, log: Logger, root_password: str) -> signal.Signal
 
 
 def _peer_tls(config: Config, log: Logger) -> PeerTls | None:
-    """Return the TLS settings for peer connections, None if no flag sets any."""
+    """Return the TLS settings for peer connections, or None if peer TLS is not configured."""
     wanted = (config.peer_cert_file, config.peer_auto_tls, config.peer_trusted_ca_file, config.discovery_srv)
     if not any(wanted):
         return None
@@ -562,7 +562,7 @@ def _peer_tls(config: Config, log: Logger) -> PeerTls | None:
 
 
 def _backup(config: Config, log: Logger) -> Backup | None:
-    """Return the continuous backup, None without `--backup-url`. Raises ConfigError."""
+    """Return the continuous backup, or None if `--backup-url` is not set. Raises ConfigError."""
     if not config.backup_url:
         return None
     from etcdpy.backup.archiver.service import Backup
@@ -571,7 +571,7 @@ def _backup(config: Config, log: Logger) -> Backup | None:
 
 
 def _tracing_type() -> type[Tracing]:
-    """Import and return `Tracing`. Raises StartFailed if the packages of the extra `tracing` are missing."""
+    """Import and return `Tracing`. Raises StartFailed if the `tracing` extra is not installed."""
     try:
         from etcdpy.tracing.tracing import Tracing
     except ModuleNotFoundError as error:
@@ -580,7 +580,7 @@ def _tracing_type() -> type[Tracing]:
 
 
 async def _first(*futures: asyncio.Future[Any]) -> None:
-    """Wait until the first of these futures is done."""
+    """Wait until any of the futures is done."""
     await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
 
 
