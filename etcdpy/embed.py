@@ -25,7 +25,7 @@ from etcdpy.systems import NEEDS_UNIX, is_unix
 if not is_unix():
     raise ImportError(NEEDS_UNIX.format("etcdpy.embed"))
 if not __debug__:
-    raise RuntimeError("etcdpy keeps its invariants as assertions; do not run it with -O")
+    raise RuntimeError("etcdpy checks its invariants with assertions; do not run it with -O")
 
 from etcdpy import process, wal
 from etcdpy.auth import AuthError
@@ -385,7 +385,7 @@ class Server:
             try:
                 backend.close()
             except BackendFull as error:
-                self.log.warn("the latest changes are only in the log", error=error)
+                self.log.warn("final flush failed; the latest changes are only in the WAL", error=error)
         os.close(self.lock)
         if self._tracing is not None:
             await self._tracing.close()
