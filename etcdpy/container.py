@@ -1,16 +1,16 @@
-"""Entry point of the container image: runs `etcdpy` with the variables and arguments of other etcd images.
+"""Entry point of the container image: runs `etcdpy`, accepting the conventions of other etcd images.
 
     ETCD_ROOT_PASSWORD, ETCD_ROOT_PASSWORD_FILE
-        the password of root; a new cluster starts with authentication enabled
+        the root password; a new cluster starts with authentication enabled
     ALLOW_NONE_AUTHENTICATION
         `no` refuses to start without a root password, because everyone would have full access
     BITNAMI_DEBUG
         `true` sets `ETCD_LOG_LEVEL=debug`
 
-All other settings are those of `etcdpy`: flags, and an `ETCD_*` variable for each flag. Unless they say
-otherwise, the data is in the volume, and clients are served at all addresses. Other images are also started
-with the program name as the first argument, which is dropped here. Any other program is run instead of the
-server. An empty variable counts as unset, with a warning where that removes a protection.
+All other settings are `etcdpy` flags or their `ETCD_*` variables. By default, the data is stored in the
+volume and clients are served on all addresses. A first argument `etcd` or `etcdpy`, which other images
+expect, is dropped; any other program name is run instead of the server. An empty variable counts as unset,
+with a warning if that disables a protection.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ PASSWORD, PASSWORD_FILE = "ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"
 ALLOW_NONE = "ALLOW_NONE_AUTHENTICATION"
 DEBUG = "BITNAMI_DEBUG"
 LOG_LEVEL = "ETCD_LOG_LEVEL"
-# Not variables of the image: a variable and a flag for the same setting are an error.
+# These defaults are not ENV lines of the image, because setting both a variable and its flag is an error.
 DEFAULTS = {
     "data-dir": "/var/lib/etcd",
     "listen-client-urls": "http://0.0.0.0:2379",
@@ -45,7 +45,7 @@ EXIT_NOT_FOUND = 127
 
 
 class BadVariable(Exception):
-    """An environment variable is invalid; the text says which one and why."""
+    """An environment variable is invalid. The message names the variable and the reason."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -70,7 +70,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def find_empty_variables(arguments: Sequence[str], environment: Mapping[str, str]) -> list[str]:
-    """Return warnings about variables that are set but empty, which templates cause by accident."""
+    """Return warnings about variables that are set but empty, a common accident with templates."""
     values = {name.removeprefix(BOM): value.removesuffix("\r") for name, value in environment.items()}
     empty = {name for name, value in values.items() if not unwrap(value.removeprefix(BOM))}
     has_password = values.get(PASSWORD, "").removeprefix(BOM) or unwrap(values.get(PASSWORD_FILE, ""))
@@ -88,15 +88,15 @@ def find_empty_variables(arguments: Sequence[str], environment: Mapping[str, str
 
 
 def take_root_password(environment: MutableMapping[str, str]) -> str:
-    """Return the root password, or an empty text, and remove the image's variables from the environment.
+    """Return the root password or "", and remove the image's own variables from the environment.
 
-    A password must not remain there, and etcdpy would warn about unknown variables.
+    The password must not stay in the environment, and etcdpy would warn about unknown variables.
 
     Raises:
         BadVariable: the password cannot be read, or is required and missing.
     """
     for name in (PASSWORD, PASSWORD_FILE, ALLOW_NONE):
-        if BOM + name in environment:  # ignoring it would start a cluster without authentication
+        if BOM + name in environment:  # ignoring such a variable would start a cluster without authentication
             environment.setdefault(name, environment.pop(BOM + name))
     password = environment.pop(PASSWORD, "").removesuffix("\r").removeprefix(BOM)
     file = unwrap(environment.pop(PASSWORD_FILE, ""))
@@ -120,21 +120,21 @@ def take_root_password(environment: MutableMapping[str, str]) -> str:
 
 
 def set_defaults(arguments: Sequence[str], environment: MutableMapping[str, str]) -> None:
-    """Set the variables of `DEFAULTS` for which there is neither a flag nor a value."""
+    """Set an environment variable for each of the `DEFAULTS` that no flag or variable overrides."""
     environment.update(missing_defaults(arguments, environment))
 
 
 def missing_defaults(arguments: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:
-    """Return the defaults that apply, by the names of their variables."""
+    """Return the defaults that no flag or variable overrides, by variable name."""
     flags = {argument.lstrip("-").partition("=")[0] for argument in arguments}
     if "config-file" in flags or environment.get("ETCD_CONFIG_FILE"):
-        return {}  # the server would ignore them, with a warning
+        return {}  # with a config file, the server would ignore the variables and warn
     defaults = {variable_of(name): value for name, value in DEFAULTS.items() if name not in flags}
     return {variable: value for variable, value in defaults.items() if not environment.get(variable)}
 
 
 def exec_program(program: str, arguments: Sequence[str]) -> int:
-    """Replace this process by another program."""
+    """Replace this process with another program."""
     found = shutil.which(program)
     if found is None:
         sys.stderr.write(f"{program}: not found\n")

@@ -1,5 +1,5 @@
-"""Finds what is wrong with a cluster of etcdpy or etcd, for `etcdpyctl doctor` and the console.
+"""Diagnoses a cluster of etcdpy or etcd members, for `etcdpyctl doctor` and the console.
 
-`gathering` collects `observations`, and `rules` turns them into a `report` without any input or output.
-`connection` explains why an endpoint cannot be reached.
+`gathering` collects `observations`, and `rules` turns them into a `report` without any I/O. `connection`
+explains why an endpoint is unreachable.
 """

@@ -117,24 +117,24 @@ _EXPLANATIONS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """A cause, with what was seen: an error's text, or the names or dates of a certificate."""
+    """The cause of a failure, with details such as an error message or a certificate's names or dates."""
 
     cause: Cause
     detail: str = ""
 
     @property
     def text(self) -> str:
-        """The explanation, as a part of a sentence."""
+        """The explanation, as a clause to embed in a sentence."""
         return _EXPLANATIONS[self.cause][0] + (f" ({self.detail})" if self.detail else "")
 
     @property
     def remedy(self) -> str:
-        """What to do, in whole sentences."""
+        """The remedy, in complete sentences."""
         return _EXPLANATIONS[self.cause][1]
 
 
 class ConnectionFailed(OSError):
-    """A step of a connection has failed for a known cause."""
+    """A connection attempt failed for a known cause."""
 
     def __init__(self, cause: Cause, detail: str = "") -> None:
         self.failure = Failure(cause, detail)
@@ -142,6 +142,6 @@ class ConnectionFailed(OSError):
 
 
 def error_reason(error: OSError) -> str:
-    """Return the text of a socket's or of OpenSSL's error, without numbers and source lines."""
+    """Return the message of a socket or OpenSSL error, without error numbers and source locations."""
     reason: str = getattr(error, "reason", None) or error.strerror or str(error)
     return reason.replace("_", " ").lower()

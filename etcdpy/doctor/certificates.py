@@ -1,4 +1,4 @@
-"""Verifies the certificates that an examination sees, and finds those whose end it reports."""
+"""Verifies server certificates, and collects the certificates whose expiry doctor checks."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 def unverified_context(tls: Tls | None) -> ssl.SSLContext:
-    """Return a context with the certificate in `tls`, if any. `verify` has to follow. Raises BadTls."""
+    """Return a context with the client certificate, if any. The caller must `verify`. Raises BadTls."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     if tls is not None and tls.cert is not None:
@@ -33,7 +33,7 @@ def unverified_context(tls: Tls | None) -> ssl.SSLContext:
 
 
 def verify(connection: ssl.SSLSocket, tls: Tls, host: str) -> None:
-    """Verify the server by a member's rules, one at a time. Raises ConnectionFailed or BadTls."""
+    """Verify the server's certificate as a member would. Raises ConnectionFailed or BadTls."""
     trusted = openssl.system_authorities() if tls.ca is None else read_authorities(tls.ca)
     is_strict = isinstance(tls, TunneledTls) and tls.is_strict
     verifier = Verifier(Setup(is_server=False, is_strict=is_strict), trusted, None, lambda flaw: None)
@@ -54,7 +54,7 @@ def verify(connection: ssl.SSLSocket, tls: Tls, host: str) -> None:
 
 
 def server_certificates(connection: ssl.SSLSocket, tls: Tls) -> tuple[Certificate, ...]:
-    """Return the server's certificate, and its CAs that it has sent or the client's file has."""
+    """Return the server's certificate and its issuers, taken from the handshake and the client's CA file."""
     return _observed(_shown_chain(connection, read_if_possible(tls.ca)))
 
 
@@ -67,13 +67,13 @@ def _shown_chain(connection: ssl.SSLSocket, trusted: tuple[der.Certificate, ...]
 
 
 def certificates_in(source: Source | None, authorities: Source | None = None) -> tuple[Certificate, ...]:
-    """Return the first certificate of a file, and its CAs in both files."""
+    """Return the first certificate in `source`, and its issuers from `source` and `authorities`."""
     own = read_if_possible(source)
     return _observed(with_issuers(own[0], (*own[1:], *read_if_possible(authorities)))) if own else ()
 
 
 def read_if_possible(source: Source | None) -> tuple[der.Certificate, ...]:
-    """Return the certificates of a file. A bad file is reported when a connection needs it."""
+    """Return the certificates in a file, or none if it is invalid. Connecting reports that error."""
     try:
         return read_certificates(source) if source else ()
     except BadTls:
@@ -81,7 +81,7 @@ def read_if_possible(source: Source | None) -> tuple[der.Certificate, ...]:
 
 
 def with_issuers(first: der.Certificate, candidates: tuple[der.Certificate, ...]) -> list[der.Certificate]:
-    """Return a certificate and its issuers by name. Of a renewed CA, the one that lasts longest counts."""
+    """Return a certificate and its issuers, matched by name. If a CA was renewed, take the last to expire."""
     chain = [first]
     while issuers := [one for one in candidates if one.subject == chain[-1].issuer]:
         issuer = max(issuers, key=lambda one: one.not_after)
@@ -92,7 +92,7 @@ def with_issuers(first: der.Certificate, candidates: tuple[der.Certificate, ...]
 
 
 def bad_dates(chain: Iterable[der.Certificate]) -> str:
-    """Return a text about the first certificate that is not valid now, or an empty one."""
+    """Describe the first certificate that is expired or not yet valid; return "" if there is none."""
     try:
         check_validity(chain, datetime.datetime.now(datetime.UTC))
     except BadCertificate as error:

@@ -1,6 +1,6 @@
-"""Finds out why a client cannot connect, by taking the steps of a connection one at a time.
+"""Finds out why a client cannot connect, by performing the steps of a connection one at a time.
 
-grpcio reports most of these causes with the same text, or as a timeout.
+grpcio reports most of these causes with the same message, or as a timeout.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from etcdpy.doctor.sockets import Dialer
 
-# The preface of HTTP/2 and an empty SETTINGS frame. A server responds with a frame of the same type.
+# The HTTP/2 preface and an empty SETTINGS frame. A server responds with its own SETTINGS frame.
 _PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"
 _SETTINGS: Final = b"\x04\0\0\0\0\0"
 
@@ -61,13 +61,13 @@ def _try_tls(dialer: Dialer) -> Failure | None:
         response = _greet(connection)
     if response is None:
         return Failure(Cause.NO_RESPONSE)
-    if not response:  # with TLS 1.3, the refusal of a client arrives after the handshake
+    if not response:  # with TLS 1.3, the server rejects a client only after the handshake
         return _client_failure(dialer)
     return None if _is_http2(response) else Failure(Cause.NOT_ETCD)
 
 
 def _greet(connection: socket.socket) -> bytes | None:
-    """Begin HTTP/2. Return the start of the response: empty if the server closes, None if it is silent."""
+    """Send the HTTP/2 preface and return the first response bytes: empty on close, None on timeout."""
     try:
         connection.sendall(_PREFACE)
         return connection.recv(64)
@@ -87,7 +87,7 @@ def _handshake_failure(error: OSError, dialer: Dialer) -> Failure:
         return _client_failure(dialer)
     if "wrong version number" in reason or "record layer" in reason:
         return Failure(Cause.SERVER_HAS_NO_TLS)
-    if "alert" not in reason:  # a server without TLS may also close the connection, or wait for more
+    if "alert" not in reason:  # a server without TLS may also close the connection, or wait for more data
         with dialer.connect() as connection:
             connection.settimeout(dialer.timeout_s / 2)
             if _is_http2(_greet(connection) or b""):
@@ -100,9 +100,10 @@ def _handshake_failure(error: OSError, dialer: Dialer) -> Failure:
 
 
 def _has_asked_for_certificate(dialer: Dialer) -> bool:
-    """Return whether a handshake of TLS 1.2 has failed after the server's part, which the client cannot see.
+    """Return whether a TLS 1.2 handshake failed only after the server had sent its certificate.
 
-    A client that trusts nobody fails earlier, at the server's certificate, if all else is agreed.
+    The error does not show this. So retry without any trusted CA: if everything else is negotiated, that
+    attempt fails while verifying the server's certificate.
     """
     try:
         with dialer.connect() as connection:
@@ -114,7 +115,7 @@ def _has_asked_for_certificate(dialer: Dialer) -> bool:
 
 
 def _client_failure(dialer: Dialer) -> Failure:
-    """Return the cause for a server that ends the connection when it has the client's part of a handshake."""
+    """Return why a server closed the connection after receiving the client's part of the handshake."""
     own = read_if_possible(dialer.tls.cert)
     if not own:
         return Failure(Cause.CLIENT_CERTIFICATE_MISSING)

@@ -1,4 +1,4 @@
-"""Collects the observations of a cluster, in a fixed number of steps that each ask all members at once."""
+"""Collects observations of a cluster in a fixed number of steps, each querying all members in parallel."""
 
 from __future__ import annotations
 
@@ -40,19 +40,19 @@ if TYPE_CHECKING:
     from etcdpy.doctor.sources import Access, Source
     from etcdpy.proto import rpc_pb2 as pb
 
-# Members that disagree are examined again after this time. They repeat a failed dial every 100 ms.
+# Delay before members that disagree are examined again. Members retry a failed dial every 100 ms.
 SETTLE_S: Final = 0.5
 WITHHELD: Final = "its URL is less protected than the given endpoints, so the login was not sent there"
 
 
 def gather(access: Access, local: Source | None = None) -> Observations:
-    """Examine the cluster at the endpoints of `access`, or that of a member in this process."""
+    """Examine the cluster at the endpoints of `access`, or the cluster of the in-process member `local`."""
     with ExitStack() as stack:
         return _Examination(access, stack).run(local)
 
 
 def may_receive_token(url: str, given_urls: Sequence[str]) -> bool:
-    """Return whether an advertised URL protects a token as well as one of the given endpoints."""
+    """Return whether an advertised URL is as safe for a token as one of the endpoints that the user gave."""
     if url.startswith(("https:", "unixs:")):
         return True
     plain = [one for one in given_urls if not one.startswith(("https:", "unixs:"))]
@@ -60,14 +60,14 @@ def may_receive_token(url: str, given_urls: Sequence[str]) -> bool:
 
 
 class _Examination:
-    """One run of all steps. `stack` closes its connections."""
+    """One examination of a cluster. Its connections are closed by `stack`."""
 
     def __init__(self, access: Access, stack: ExitStack) -> None:
         self._access = access
         self._stack = stack
         self._given: list[Visit] = []
-        self._own: list[Visit] = []  # all that belong to the examined cluster, given or found
-        self._found: dict[int, Visit | None] = {}  # by the id of a listed member
+        self._own: list[Visit] = []  # given and discovered endpoints of the examined cluster
+        self._found: dict[int, Visit | None] = {}  # by member id
         self._cluster_id = 0
         self._token = ""
 
@@ -87,7 +87,7 @@ class _Examination:
         if not _is_consistent(self._own):
             time.sleep(SETTLE_S)
             threads.map_at_once(Visit.examine_again, self._own)
-        if listed:  # a member that was found may know better, for example that a given one was removed
+        if listed:  # a discovered member may have a newer list, for example without a removed member
             listed = _best_list(self._own) or listed
             self._examine(listed)
         add_hidden_dials(self._own)
@@ -116,7 +116,7 @@ class _Examination:
         )
 
     def _examine(self, listed: Sequence[pb.Member]) -> int:
-        """Find and examine the members that are new. Return the highest commit index before that."""
+        """Find and examine newly listed members. Return the highest commit index before examining them."""
         new = [member for member in listed if member.ID not in self._found]
         self._found.update(zip((one.ID for one in new), threads.map_at_once(self._find, new), strict=True))
         self._own = list(dict.fromkeys([*self._own, *filter(None, self._found.values())]))
@@ -128,7 +128,7 @@ class _Examination:
         return self._stack.enter_context(closing(RemoteSource(endpoint, self._access)))
 
     def _log_in(self, connected: list[Visit]) -> Failure | None:
-        """Get a token, and with it the statuses. The password is sent only to the given endpoints."""
+        """Log in, and fetch the statuses with the token. The password is sent only to the given endpoints."""
         settings = replace(self._access.settings, endpoints=tuple(one.contact.url for one in connected))
         try:
             self._token = _fetch_token(settings)
@@ -151,7 +151,7 @@ class _Examination:
         return Failure(Cause.LOGIN_REQUIRED) if refusals == {TEXT_USER_EMPTY} else None
 
     def _find(self, member: pb.Member) -> Visit | None:
-        """Return the visit of a member at a given endpoint, or else the best one of its advertised URLs."""
+        """Return the visit of a member: at a given endpoint if possible, else at its best advertised URL."""
         for visit in self._own:
             if visit.contact.member_id == member.ID:
                 return visit
@@ -159,7 +159,7 @@ class _Examination:
         return min(visits, key=lambda one: (one.contact.status is None, one.source is None), default=None)
 
     def _visit(self, url: str, member: pb.Member) -> Visit:
-        """Connect to an advertised URL. It receives the token only if that is safe."""
+        """Connect to an advertised URL, and send the token only if that is safe."""
         given_urls = [visit.contact.url for visit in self._given]
         try:
             source = self._open(url)
@@ -184,7 +184,7 @@ class _Examination:
         if not may_receive_token(visit.contact.url, given_urls):
             visit.contact = replace(visit.contact, refusal=WITHHELD)
             return
-        if visit.contact.status is None:  # the metrics tell without a login which member this is
+        if visit.contact.status is None:  # the metrics identify the member without a login
             visit.contact = visit.source.with_details(visit.contact)
         if visit.contact.member_id in (0, member.ID):
             visit.token = self._token
@@ -224,7 +224,7 @@ class _Examination:
         return {member.ID: one for member, one in zip(listed, ports, strict=True)}
 
     def _inspect_peer_ports(self, member: pb.Member) -> dict[str, Port | None]:
-        """Read the certificates of a member's peer ports. Nothing of the client is shown to them."""
+        """Read the certificates of a member's peer ports, without presenting the client's certificate."""
 
         def inspect(url: str) -> Port | None:
             try:
@@ -242,7 +242,7 @@ def _connect(source: Source) -> Visit:
 
 
 def _fetch_token(settings: Settings) -> str:
-    """Return the given token, or that of the user; an empty one without either. Raises EtcdError."""
+    """Return the configured token, or log in as the configured user; "" without either. Raises EtcdError."""
     with closing(SyncTransport(settings)) as transport:
         caller = Caller(settings, transport)
         return run_sync(caller.token(caller.deadline(settings.timeout)))
@@ -254,14 +254,14 @@ def _wrong_url(url: str, detail: str, other_cluster_id: int = 0) -> Visit:
 
 
 def _of_main_cluster(visits: list[Visit]) -> list[Visit]:
-    """Return the visits of the cluster that has the most of them, or else the first."""
+    """Return the visits of the cluster with the most endpoints. On a tie, the first cluster wins."""
     ids = {one: one.contact.status.header.cluster_id for one in visits if one.contact.status}
     main = max(ids.values(), key=list(ids.values()).count, default=0)
     return [visit for visit in visits if ids.get(visit, main) == main]
 
 
 def _list_members(connected: list[Visit]) -> str:
-    """Fetch the list of each voter. Return why none has sent one."""
+    """Fetch the member list from each voter. Return the reason if all attempts fail, otherwise ""."""
     voters = [one for one in connected if one.contact.status and not one.contact.status.isLearner]
     if not voters:
         refusals = (one.contact.refusal or "learners do not send it" for one in connected)
@@ -271,7 +271,7 @@ def _list_members(connected: list[Visit]) -> str:
 
 
 def _best_list(visits: list[Visit]) -> tuple[pb.Member, ...]:
-    """Return the list that the most members have confirmed, or else that of the one that has applied most."""
+    """Return the member list that most members confirmed, or else the one with the highest applied index."""
     contacts = [one.contact for one in visits if one.contact.listed]
     views = [one.view for one in contacts if one.is_confirmed]
 
@@ -284,7 +284,7 @@ def _best_list(visits: list[Visit]) -> tuple[pb.Member, ...]:
 
 
 def _is_consistent(visits: list[Visit]) -> bool:
-    """Return whether the members that have confirmed a read have the same view and dial each other."""
+    """Return whether all members that confirmed a read have the same view and are connected to each other."""
     confirmed = [one.contact for one in visits if one.contact.is_confirmed]
     ids = {contact.member_id for contact in confirmed}
     return len({contact.view for contact in confirmed}) <= 1 and all(
@@ -293,7 +293,7 @@ def _is_consistent(visits: list[Visit]) -> bool:
 
 
 def _responding_members(visits: list[Visit], hashes: dict[Visit, Hash | str]) -> list[Member]:
-    """Return the members that have responded. Used if none has provided the list of all members."""
+    """Return the members that responded. This is the fallback when no member list is available."""
     by_id = {visit.contact.member_id: visit for visit in visits if visit.contact.member_id}
     return [
         Member(

@@ -45,7 +45,8 @@ def add_hidden_dials(visits: list[Visit]) -> None:
         pending = []
         for one, peer in dials:
             own_id, peer_id = one.contact.member_id, peer.contact.member_id
-            if peer_id in after[one].connected_peers:  # it has sent a message meanwhile
+            # Etcd has sent a message meanwhile, which sets its flag again
+            if peer_id in after[one].connected_peers:
                 _add_peer(one, peer_id)
             elif not _has_sent(before[peer], after[peer], own_id) or _has_sent(
                 before[one], after[one], peer_id
@@ -64,7 +65,7 @@ def _may_be_hidden(own: Metrics, peer: Metrics) -> bool:
 
 
 def _fetch_metrics(visit: Visit) -> Metrics:
-    """Return the member's current metrics, or those of the examination if it no longer responds."""
+    """Return the member's current metrics, or the previously collected metrics if the request fails."""
     assert visit.source is not None
     metrics = visit.source.with_details(visit.contact).metrics
     assert metrics is not None

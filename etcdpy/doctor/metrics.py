@@ -1,4 +1,4 @@
-"""Reads what the rules need from a member's `/metrics` and `/debug/vars`."""
+"""Parses the values that doctor's rules need from a member's `/metrics` and `/debug/vars`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ SHARED_FLAGS: Final = (
     *("election-timeout", "heartbeat-interval", "pre-vote", "strict-reconfig-check", "max-learners"),
     *("auto-compaction-mode", "auto-compaction-retention", "max-request-bytes", "max-txn-ops", "auth-token"),
 )
-# The flags that the rules use. The others are dropped at once, because they may contain secrets.
+# The flags that the rules use. All other flags are dropped immediately, because they may contain secrets.
 FLAGS: Final = (
     *SHARED_FLAGS,
     *("listen-client-urls", "listen-peer-urls", "initial-advertise-peer-urls"),
@@ -42,7 +42,7 @@ _LABEL: Final = re.compile(r'\b(\w+)="([^"]*)"')
 
 
 def parse_metrics(text: str) -> Metrics:
-    """Parse the text format of Prometheus. Raises ValueError unless it is that of a member."""
+    """Parse Prometheus' text format. Raises ValueError if the metrics do not come from a member."""
     series: defaultdict[str, Series] = defaultdict(list)
     for name, labels, number in _SERIES.findall(text):
         if math.isfinite(float(number)):
@@ -119,9 +119,9 @@ def parse_command_line(variables: str) -> dict[str, str]:
     if "config-file" in flags:  # etcd then ignores all other flags
         return {}
     for port in ("", "peer-"):
-        if flags.get(f"{port}trusted-ca-file"):  # this alone makes etcd require certificates
+        if flags.get(f"{port}trusted-ca-file"):  # a CA file alone makes etcd require client certificates
             flags[f"{port}client-cert-auth"] = "true"
-    if "auth-token" in flags:  # only the type
+    if "auth-token" in flags:  # keep only the token type, not its options
         flags["auth-token"] = flags["auth-token"].partition(",")[0]
     return {name: flags[name] for name in FLAGS if name in flags}
 

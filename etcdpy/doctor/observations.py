@@ -1,4 +1,4 @@
-"""What was seen of a cluster, without any judgement. Times are seconds, dates are Unix times."""
+"""Raw observations of a cluster, before any rule is applied. Durations are seconds, dates are Unix times."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Durations:
-    """A histogram. `buckets` has each upper bound with the number of durations up to it, in rising order."""
+    """A histogram of durations. `buckets` holds (upper bound, cumulative count) pairs in ascending order."""
 
     buckets: tuple[tuple[float, int], ...] = ()
     total_s: float = 0.0
@@ -27,27 +27,27 @@ class Durations:
         return self.buckets[-1][1] if self.buckets else 0
 
     def count_above(self, seconds: float) -> int:
-        """Return how many durations are certainly longer than this."""
+        """Return how many durations are certainly longer than `seconds`."""
         return self.count - next((count for bound, count in self.buckets if bound >= seconds), self.count)
 
     @property
     def typical_s(self) -> float:
-        """The mean, or the bound of the median's bucket if a few long durations have raised the mean."""
+        """The mean, capped at the upper bound of the median's bucket so that outliers do not raise it."""
         median_bound = next(bound for bound, count in self.buckets if 2 * count >= self.count)
         return min(self.total_s / self.count, median_bound)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backup:
-    """What a member with `--backup-url` knows of the archive.
+    """The state of the archive as reported by a member with `--backup-url`.
 
     Attributes:
-        unarchived_age_s: the age of the oldest entry that it has applied and that is not archived; 0 if none.
-        gap_closed_at: when it last closed a gap, in seconds since 1970; None if not since its start.
-        pruning_failures: its failed attempts in a row to remove old files.
-        is_damaged: it has found a missing or damaged file, which no base replaces yet.
-        damage_found_at: when such a file, or the loss of the whole archive, was last found.
-        checked_at, read_at: when it last checked the sizes and the contents of the files of the newest state.
+        unarchived_age_s: the age of the oldest applied entry that is not archived; 0 if there is none.
+        gap_closed_at: when the member last closed a gap; None if it has not since it started.
+        pruning_failures: the number of consecutive failed attempts to remove old files.
+        is_damaged: a file is missing or damaged, and no new base snapshot replaces it yet.
+        damage_found_at: when such a file, or the loss of the whole archive, was last detected.
+        checked_at, read_at: when the sizes, and the contents, of the newest state's files were last checked.
     """
 
     unarchived_age_s: float = 0.0
@@ -72,14 +72,15 @@ class Volume:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Metrics:
-    """The metrics that the rules use. Counters and histograms begin at the start of the member.
+    """The metrics that the rules use. Counters and histograms cover the time since the member started.
 
     Attributes:
-        connected_peers: the members whose peer port this one reaches. One direction carries all messages.
-        foreign_peers: the members that it refuses because they have another history id.
+        connected_peers: the members whose peer port this member reaches. A connection in one direction is
+            enough for raft messages in both.
+        foreign_peers: the members that it rejects because they have a different history id.
         sent_bytes: the bytes sent to each peer, including link heartbeats.
         writable_bytes: how many bytes of requests still fit on the volumes; None if plenty or not reported.
-        flags: values by the flag's name. etcdpy reports all that the rules use. Of etcd, only the command
+        flags: values by flag name. etcdpy reports all flags that the rules use; for etcd, only the command
             line is known.
     """
 
@@ -109,7 +110,7 @@ class Metrics:
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """The subject of a certificate and the end of its validity."""
+    """The subject and expiry time of a certificate."""
 
     subject: str
     expires_at: float
@@ -117,7 +118,7 @@ class Certificate:
 
 @dataclass(frozen=True, slots=True)
 class ClockOffset:
-    """The limits of how far a member's clock is ahead of this machine's."""
+    """Lower and upper bounds on how far a member's clock is ahead of this machine's clock."""
 
     least_s: float = 0.0
     most_s: float = 0.0
@@ -125,11 +126,11 @@ class ClockOffset:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Port:
-    """What a handshake has shown of a port with TLS.
+    """The result of a TLS handshake with a port.
 
     Attributes:
-        certificates: the server's, and the known ones of its CAs.
-        needs_certificate: whether it refuses clients that have none.
+        certificates: the server's certificate and its known issuers.
+        needs_certificate: whether the port rejects clients without a certificate.
     """
 
     certificates: tuple[Certificate, ...] = ()
@@ -138,7 +139,7 @@ class Port:
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """What all members of one cluster agree on. `members` has the id, `isLearner` and the peer URLs."""
+    """The state that all members should agree on. `members` holds (id, is learner, peer URLs)."""
 
     leader_id: int
     term: int
@@ -147,10 +148,10 @@ class View:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerAnswer:
-    """What a process has said at the peer URL of a member that serves no clients. With TLS it says nothing.
+    """The response at the peer URL of a member that serves no clients. With TLS, the fields stay unset.
 
     Attributes:
-        is_empty: it has no data, and waits to join.
+        is_empty: the member has no data and is waiting to join.
     """
 
     cluster_id: int = 0
@@ -159,19 +160,19 @@ class PeerAnswer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Contact:
-    """What one URL has responded.
+    """Everything that was observed at one client URL.
 
     Attributes:
-        failure: why there is no connection.
-        refusal: why there is no status in spite of a connection.
+        failure: why the connection failed.
+        refusal: why there is no status although the connection succeeded.
         other_cluster_id: the cluster that responds at an advertised URL, if it is not the examined one.
-        listed: the members that this one knows; empty if it has not sent them.
-        is_steady: False if its `view` has changed between two examinations.
-        applied_before, revision_before: the applied index and the revision before the read.
-        read_s: how long the quorum took to confirm a read; infinite if it did not, None if that is unknown.
+        listed: this member's member list; empty if it did not send one.
+        is_steady: False if `view` changed between two examinations.
+        applied_before, revision_before: the applied index and the revision before the linearizable read.
+        read_s: the duration of the linearizable read; infinite if it failed, None if unknown.
         metrics_problem: why there are no metrics.
-        reports_no_leader: it has said so, although it sends neither a status nor metrics.
-        slowed: the clients that it slows down most, if it names them.
+        reports_no_leader: the member sent neither status nor metrics, but returned a "no leader" error.
+        slowed: the clients that the member throttles most, if it names them.
     """
 
     url: str
@@ -193,25 +194,25 @@ class Contact:
 
     @property
     def member_id(self) -> int:
-        """The member that has responded, or 0."""
+        """The id of the member that responded, or 0."""
         if self.status is not None:
             return self.status.header.member_id
         return 0 if self.metrics is None else self.metrics.member_id
 
     @property
     def is_confirmed(self) -> bool:
-        """Whether a quorum has confirmed its read."""
+        """Whether a linearizable read succeeded at this member."""
         return self.read_s is not None and self.read_s < math.inf
 
     @property
     def view(self) -> View:
-        """What the member says about the cluster."""
+        """The leader, term and member list that this member reports."""
         members = frozenset((one.ID, one.isLearner, frozenset(one.peerURLs)) for one in self.listed)
         return View(self.status.leader, self.status.raftTerm, members) if self.status else View(0, 0, members)
 
     @property
     def has_leader(self) -> bool | None:
-        """Whether the member knows a leader; None if it did not say."""
+        """Whether the member has a leader; None if it did not report that."""
         if self.status is not None:
             return self.status.leader != 0
         if self.metrics is not None:
@@ -221,7 +222,7 @@ class Contact:
 
 @dataclass(frozen=True, slots=True)
 class Hash:
-    """The hash of a member's keys. Only hashes with the same two revisions can be compared."""
+    """The hash of a member's keys. Hashes are comparable only if both of their revisions are equal."""
 
     revision: int
     compact_revision: int
@@ -230,13 +231,13 @@ class Hash:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
-    """A member, with its best contact. One that has never started has no contact.
+    """A member and its best contact. A member that has never started has no contact.
 
     Attributes:
-        peer_ports: by peer URL with TLS; None if there was no handshake.
-        peer_answer: None if nothing responds at its peer URLs, or if it responds to clients.
-        has_foreign_peer_url: another server responds at its peer URLs.
-        hash: a text says why there is none. None if it was not requested.
+        peer_ports: the handshake result for each TLS peer URL; None if the handshake failed.
+        peer_answer: None if nothing responds at its peer URLs, or if the member serves clients.
+        has_foreign_peer_url: a different server responds at its peer URLs.
+        hash: the hash, a string with the reason why it is missing, or None if it was not requested.
     """
 
     id: int
@@ -252,7 +253,7 @@ class Member:
 
     @property
     def label(self) -> str:
-        """The name, or the id if it has none."""
+        """The member's name, or its id if it has no name."""
         return self.name or f"{self.id:x}"
 
     @property
@@ -267,22 +268,22 @@ class Member:
 
     @property
     def backup(self) -> Backup | None:
-        """The state of the backup, if the member has sent metrics and archives."""
+        """The state of the backup; None if the member has no backup or sent no metrics."""
         return None if self.metrics is None else self.metrics.backup
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observations:
-    """All that one examination has seen.
+    """Everything that one examination observed.
 
     Attributes:
-        endpoints: the contacts at the given endpoints.
-        cluster_id: that of `members`; 0 if none has sent a status.
+        endpoints: the contacts at the endpoints that the user gave.
+        cluster_id: the cluster of `members`; 0 if no member sent a status.
         hash_problem: why the keys were not compared, if `--hash` was not given.
-        member_list_problem: why the cluster's list is missing. `members` then has only those that responded.
-        committed_before: the highest commit index at the beginning of the examination.
-        is_auth_enabled: None if no member has shown it.
-        client_certificates: those with which the examination has connected.
+        member_list_problem: why there is no member list. `members` then holds only the responding members.
+        committed_before: the highest commit index at the start of the examination.
+        is_auth_enabled: None if no member revealed it.
+        client_certificates: the certificates that doctor itself connected with.
     """
 
     now: float

@@ -1,4 +1,4 @@
-"""The page of the manual for each finding, as a path in etcdpy's repository."""
+"""Maps each finding to its manual page, as a path in etcdpy's repository."""
 
 from __future__ import annotations
 
@@ -56,6 +56,6 @@ PAGES: Final = {
 
 
 def page_of(code: str) -> str:
-    """Return the page that explains a finding. Without one of its own, it is the table of all findings."""
+    """Return the manual page that explains a finding, or a general page if the finding has none."""
     usual = "backup.md" if code.startswith("backup-") else "doctor.md#if-there-is-one"
     return f"docs/operate/{PAGES.get(code, usual)}"

@@ -1,4 +1,4 @@
-"""Finds out what runs at the peer URLs of a member. Nothing of the client is shown there."""
+"""Finds out what runs at a member's peer URLs, without sending the client's credentials."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ def ask_peer_port(dialers: list[Dialer]) -> PeerAnswer | None:
 
 def _ask(dialer: Dialer) -> PeerAnswer | None:
     try:
-        if dialer.is_secure:  # only members may ask more
+        if dialer.is_secure:  # any further request needs a peer certificate
             return PeerAnswer() if dialer.inspect(as_stranger=True) else None
         try:
             return PeerAnswer(cluster_id=dialer.get("/members", dialer.timeout_s).cluster_id)
-        except ConnectionError:  # a member without data closes all other requests
+        except ConnectionError:  # a member without data closes the connection on all other paths
             dialer.get(FOUNDING_PATH, dialer.timeout_s)
             return PeerAnswer(is_empty=True)
     except OSError:
@@ -33,9 +33,10 @@ def _ask(dialer: Dialer) -> PeerAnswer | None:
 
 
 def is_at_other_server(dialers: list[Dialer], metrics: Metrics | None, cluster_id: int) -> bool:
-    """Return whether all peer URLs lead to other servers. etcd and c9dae859 count those as connected.
+    """Return whether all of a member's peer URLs lead to other servers.
 
-    A URL is tried only if the member listens on another port, because a firewall can make that take long.
+    etcd and release c9dae859 report such a URL as connected. The URLs are probed only if the member listens
+    on a different port, because a firewall can make the probe slow.
     """
     listening = metrics.flags.get("listen-peer-urls", "") if metrics else ""
     ports = {url.rpartition(":")[2] for url in listening.split(",")}

@@ -1,4 +1,4 @@
-"""The result of an examination: findings with their remedies, and its form as JSON."""
+"""The result of an examination: findings with their remedies, and their JSON representation."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _BEFORE_COMMAND: Final = ": etcdpyctl "
 
 
 class Level(IntEnum):
-    """How bad a finding is. The value is the exit code, as monitoring systems expect it."""
+    """The severity of a finding. The value is the exit code that monitoring systems expect."""
 
     HEALTHY = 0
     WARNING = 1
@@ -27,14 +27,14 @@ class Level(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One problem.
+    """One problem that doctor found.
 
     Attributes:
-        code: its name for programs and in the manual.
-        remedy: may end with `: etcdpyctl ARGUMENTS`, which is then shown as a whole command.
-        member_ids: the members that have it; none if it concerns the cluster or the client.
-        cause: for a member that does not respond, the code of the failed connection.
-        endpoints: those of the command, if they are not the report's.
+        code: the identifier for programs and the manual.
+        remedy: may end with `: etcdpyctl ARGUMENTS`, which is then shown as a complete command.
+        member_ids: the affected members; empty if the problem concerns the cluster or the client.
+        cause: for a member that does not respond, the code of the connection failure.
+        endpoints: the endpoints for the command, if they differ from the report's.
     """
 
     level: Level
@@ -54,18 +54,18 @@ class Finding:
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """How a command reaches the cluster.
+    """The connection settings to include in the commands that remedies suggest.
 
     Attributes:
-        flags: those of the connection, without the endpoints.
-        has_endpoints_variable: whether ETCDCTL_ENDPOINTS is set, which forbids the flag.
+        flags: the connection flags, without the endpoints.
+        has_endpoints_variable: whether ETCDCTL_ENDPOINTS is set, which makes `--endpoints` an error.
     """
 
     flags: Sequence[str] = ()
     has_endpoints_variable: bool = False
 
     def command(self, finding: Finding, report: Report) -> str:
-        """Return the command of a remedy for a shell, or an empty text."""
+        """Return the shell command of a finding's remedy, or "" if it has none."""
         arguments = finding.remedy.partition(_BEFORE_COMMAND)[2]
         if not arguments:
             return ""
@@ -88,7 +88,7 @@ class Unchecked:
 
 @dataclass(frozen=True, slots=True)
 class MemberRow:
-    """A member in the overview. Unknown texts are empty, and unknown numbers are 0."""
+    """One row of the member table. Unknown strings are empty, and unknown numbers are 0."""
 
     id: str
     name: str
@@ -102,13 +102,12 @@ class MemberRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
-    """The findings, worst first.
+    """The findings of an examination, most severe first.
 
     Attributes:
-        title, summary: the verdict in a few words, and the state of the quorum in sentences.
-        failures_survived: how many more voting members may fail; None if that is unknown or the cluster
-            cannot write.
-        endpoints: the given ones that lead to working voters of the examined cluster, for commands.
+        title, summary: a short verdict, and a description of the quorum.
+        failures_survived: how many more voters may fail; None if unknown or if the cluster cannot write.
+        endpoints: the URLs of working voters of the examined cluster, for use in commands.
         notes: facts that need no action.
         unarchived_age_s: the age of the oldest change that is not in the backup; None without a known backup.
     """
@@ -126,7 +125,7 @@ class Report:
 
 
 def report_json(report: Report, program: Program | None = None) -> dict[str, object]:
-    """Return a report as JSON. Ids are hexadecimal, as commands take them."""
+    """Return a report as JSON. Ids are hexadecimal, the form that commands accept."""
     program = program or Program()
     return {
         "status": report.level.name.lower(),
@@ -159,5 +158,5 @@ def _safe_fields(fields: dict[str, object]) -> dict[str, object]:
 
 
 def safe_text(text: str) -> str:
-    """Escape control characters and hide the credentials of URLs. Parts of each text come from servers."""
+    """Escape control characters and hide credentials in URLs, because the text may come from a server."""
     return hide_in_message(printable(text))

@@ -1,6 +1,6 @@
-"""Plain connections to an endpoint: for HTTP pages, for certificates, and to find out why gRPC fails.
+"""Raw socket connections to an endpoint, to fetch HTTP pages and certificates and to diagnose gRPC failures.
 
-No password and no token is sent on them. All functions block, and none for longer than its time limits.
+No password or token is sent on them. All functions block, and all have timeouts.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from etcdpy.doctor.observations import ClockOffset, Port
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-# The metrics of etcd with --metrics=extensive have less than 1 MB.
+# Even with --metrics=extensive, etcd's metrics are smaller than 1 MB.
 PAGE_BYTES_MAX: Final = 8 << 20
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.\d (\d{3})")
 _LENGTH: Final = re.compile(rb"^content-length: *(\d{1,12})", re.IGNORECASE | re.MULTILINE)
@@ -38,7 +38,7 @@ class PageNotFound(ConnectionError):
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """The body of an HTTP response, the server's clock, and the cluster that a peer port names."""
+    """An HTTP response: its body, the server's clock offset, and the cluster id that a peer port sends."""
 
     text: str
     clock: ClockOffset | None
@@ -67,7 +67,7 @@ class Dialer:
 
     @property
     def server_name(self) -> str:
-        """The name that the server's certificate has to have."""
+        """The host name that the server's certificate must match."""
         return self.tls.server_name or self.endpoint.host.removesuffix(".") or "localhost"
 
     def connect(self) -> socket.socket:
@@ -85,14 +85,14 @@ class Dialer:
                     connection.close()
             else:
                 return connection
-        # A refusal says more than an address of a family that this machine does not have.
+        # Prefer "connection refused" to errors from address families that this machine does not support.
         closed = [one for one in errors if isinstance(one, ConnectionRefusedError | FileNotFoundError)]
         raise ConnectionFailed(
             Cause.CLOSED_PORT if closed else Cause.NO_ROUTE, error_reason((closed or errors)[0])
         )
 
     def _addresses(self) -> Iterator[tuple[int, str | tuple[object, ...]]]:
-        """Yield the addresses to try, as long as there is time."""
+        """Yield the addresses to try, until twice the timeout has passed."""
         if self.endpoint.is_unix:
             if not hasattr(socket, "AF_UNIX"):
                 raise ConnectionFailed(Cause.NO_ROUTE, "this system has no Unix sockets")
@@ -116,7 +116,7 @@ class Dialer:
                 return
 
     def connect_tls(self, *, verifies: bool, shows_certificate: bool, protocol: str) -> ssl.SSLSocket:
-        """Return a connection after its handshake. Raises OSError, such as ConnectionFailed and BadTls."""
+        """Connect and complete the TLS handshake. Raises OSError, including ConnectionFailed and BadTls."""
         context = unverified_context(self.tls if shows_certificate else None)
         context.set_alpn_protocols([protocol])
         with closing(self.connect()) as plain:
@@ -149,13 +149,13 @@ class Dialer:
             kind = PageNotFound if status[1] == b"404" else ConnectionError
             raise kind(f"{path} has the HTTP status {status[1].decode()}")
         date = _parse_date(head)
-        # The date was taken between these two times, and its fraction of a second was dropped.
+        # The server read its clock between these two times, and rounded it down to a whole second.
         clock = None if date is None else ClockOffset(date - received_at, date + 1 - sent_at)
         cluster = _CLUSTER_ID.search(head)
         return Page(body.decode("utf-8", "replace"), clock, int(cluster[1], 16) if cluster else 0)
 
     def _exchange(self, connection: socket.socket, path: str, timeout_s: float) -> bytes:
-        """Send a request in HTTP/1.0, whose response has no chunks."""
+        """Send an HTTP/1.0 request, so that the response is not chunked, and return the raw response."""
         end = time.monotonic() + timeout_s
         connection.sendall(f"GET {path} HTTP/1.0\r\nHost: {self._authority}\r\n\r\n".encode())
         response = bytearray()
@@ -170,17 +170,17 @@ class Dialer:
         raise ConnectionError(f"{path} is larger than {PAGE_BYTES_MAX >> 20} MiB")
 
     def inspect(self, *, as_stranger: bool) -> Port | None:
-        """Read the server's certificate without trusting it. Return None if there is no handshake.
+        """Read the server's certificate without verifying it. Return None if the handshake fails.
 
         Args:
-            as_stranger: leave out the client's certificate, and see whether the server then responds.
+            as_stranger: omit the client certificate, to find out whether the server requires one.
         """
         try:
             with self.connect_tls(
                 verifies=False, shows_certificate=not as_stranger, protocol="http/1.1"
             ) as connection:
                 certificates = server_certificates(connection, self.tls)
-                # With TLS 1.3, the refusal arrives after the handshake.
+                # With TLS 1.3, the server rejects a client only after the handshake.
                 try:
                     is_refused = not self._exchange(connection, "/version", self.timeout_s)
                 except (ssl.SSLError, ConnectionError):
@@ -191,18 +191,18 @@ class Dialer:
 
 
 def is_local(url: str) -> bool:
-    """Return whether a valid URL always means the machine that uses it."""
+    """Return whether a valid URL is a loopback address, a wildcard address or a Unix socket."""
     endpoint = Endpoint.parse(url)
     return endpoint.is_unix or is_loopback(endpoint.host) or endpoint.host in ("0.0.0.0", "::")
 
 
 def unix_s() -> float:
-    """Return the time of this machine's clock."""
+    """Return this machine's Unix time in seconds."""
     return time.time_ns() / 1e9
 
 
 def _is_complete(response: bytearray) -> bool:
-    """Return whether a response has its announced length. etcd's peer port closes only after 5 s."""
+    """Return whether the whole Content-Length has arrived. etcd's peer port closes only after 5 s."""
     head_bytes = response.find(b"\r\n\r\n")
     length = _LENGTH.search(response, 0, max(head_bytes, 0))
     return length is not None and len(response) >= head_bytes + 4 + int(length[1])

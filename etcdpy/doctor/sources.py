@@ -1,4 +1,4 @@
-"""Asks one member over the network. No call is written to the raft log, and each has a time limit."""
+"""Queries one member over the network. No request is written to the raft log, and each has a timeout."""
 
 from __future__ import annotations
 
@@ -38,46 +38,46 @@ if TYPE_CHECKING:
 Request = TypeVar("Request", bound="Message")
 Response = TypeVar("Response", bound="Message")
 
-# With this metadata, a member does not take the name in the client's certificate for the user.
+# With this metadata, a member does not treat the client certificate's common name as the user.
 WITHOUT_CERTIFICATE_USER: Final = (("grpcgateway-accept", "application/json"),)
 AUTH_ERRORS: Final = (TEXT_USER_EMPTY, TEXT_PERMISSION_DENIED, TEXT_INVALID_TOKEN, TEXT_OLD_AUTH_REVISION)
 CLOCK_POLL_S: Final = 0.1
 
 
 class Source(Protocol):
-    """A member that can be asked. All methods block."""
+    """A member that doctor can query. All methods block."""
 
     @property
     def url(self) -> str:
-        """Its address, with a scheme."""
+        """The member's address, including the scheme."""
 
     def connect(self) -> Contact:
-        """Return the status as it is shown without a token, or why there is none."""
+        """Request the status without a token. Return a contact with the status or the error."""
 
     def call(self, rpc: rpcs.UnaryRpc[Request, Response], request: Request, token: str) -> Response:
         """Call Status, MemberList or HashKV. Raises EtcdError."""
 
     def is_auth_enabled(self) -> bool | None:
-        """Return whether keys need a login; None if the member does not show it."""
+        """Return whether reading keys requires a login; None if unknown."""
 
     def with_details(self, contact: Contact) -> Contact:
-        """Add the metrics, the clock and the certificate."""
+        """Return the contact with the member's metrics, clock offset and certificate added."""
 
     def with_exact_clock(self, contact: Contact) -> Contact:
-        """Narrow the clock's offset to a fraction of a second."""
+        """Return the contact with the clock offset measured to a fraction of a second."""
 
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """How members are reached.
+    """The settings for connecting to members.
 
     Attributes:
-        settings: the given endpoints, TLS, the user or token, and the time limit of each step.
-        uses_certificate_user: whether calls have the rights of the name in the client's certificate.
-        hash_timeout_s: the time limit for hashes; None leaves them out.
-        hashes_only_if_cheap: leave them out for large databases, and accept a refusal.
-        ports: earlier handshakes without a certificate, by URL. A member logs each one that it refuses, so
-            repeated examinations share them.
+        settings: the given endpoints, TLS, the user or token, and the timeout of each step.
+        uses_certificate_user: whether requests run as the user named in the client certificate.
+        hash_timeout_s: the timeout for hashes; None skips them.
+        hashes_only_if_cheap: skip hashes for large databases, and tolerate a refused hash request.
+        ports: cached handshakes without a certificate, by URL. A member logs each handshake that it rejects,
+            so repeated examinations share this cache.
     """
 
     settings: Settings
@@ -91,7 +91,7 @@ class Access:
         return Dialer(Endpoint.parse(url), self.settings.tls, self.settings.dial_timeout)
 
     def port_without_certificate(self, url: str) -> Port | None:
-        """Return what a port shows to a stranger; None if there is no handshake. Raises BadEndpoint."""
+        """Inspect a port without a client certificate; None if the handshake fails. Raises BadEndpoint."""
         if self.ports.get(url) is None:
             self.ports[url] = self.dialer(url).inspect(as_stranger=True)
         return self.ports[url]
@@ -115,9 +115,9 @@ class RemoteSource:
         self._transport.close()
 
     def connect(self) -> Contact:
-        """Return the status as it is shown without a token, or why there is none."""
+        """Request the status without a token. Return a contact with the status or the error."""
         try:
-            # One attempt, so that a closed port takes no time.
+            # No retries, so that a closed port fails immediately.
             sending = self._transport.send(
                 self._endpoint, rpcs.STATUS, pb.StatusRequest(), self._timeout_s, self._metadata("")
             )
@@ -138,15 +138,15 @@ class RemoteSource:
             return Contact(url=self.url, failure=_call_failure(error))
 
     def call(self, rpc: rpcs.UnaryRpc[Request, Response], request: Request, token: str) -> Response:
-        """Call a method. It is repeated only as `etcdpy.client.retry` allows. Raises EtcdError."""
+        """Send an RPC, retrying only as `etcdpy.client.retry` allows. Raises EtcdError."""
         is_hash = isinstance(request, pb.HashKVRequest)
         timeout_s = self._access.hash_timeout_s if is_hash else self._timeout_s
         caller = self._caller.with_metadata(self._metadata(token))
         try:
             return run_sync(caller.call(rpc, request, timeout=timeout_s))
-        except OSError as error:  # a TLS file
+        except OSError as error:  # an unusable TLS file
             raise EtcdError(str(error)) from error
-        except ValueError:  # its text would quote the token
+        except ValueError:  # this error's message would contain the token
             raise EtcdError(TEXT_INVALID_TOKEN if token else "the call cannot be sent") from None
 
     def _metadata(self, token: str) -> tuple[tuple[str, str], ...]:
@@ -154,7 +154,7 @@ class RemoteSource:
         return (*metadata, ("token", token)) if token else metadata
 
     def is_auth_enabled(self) -> bool | None:
-        """Count one key as nobody. AuthStatus would write to the log, and needs a quorum."""
+        """Try an anonymous read. AuthStatus is avoided because it writes to the log and needs a quorum."""
         request = pb.RangeRequest(key=b"health", serializable=True, count_only=True)
         caller = self._caller.with_metadata(WITHOUT_CERTIFICATE_USER)
         try:
@@ -164,7 +164,7 @@ class RemoteSource:
         return False
 
     def with_details(self, contact: Contact) -> Contact:
-        """Add the metrics, the clock and the certificate."""
+        """Return the contact with the member's metrics, clock offset and certificate added."""
         try:
             page = self._dialer.get("/metrics", self._timeout_s)
             metrics = parse_metrics(page.text)
@@ -181,7 +181,7 @@ class RemoteSource:
         return replace(contact, port=self._port(contact)) if self._dialer.is_secure else contact
 
     def _reports_no_leader(self) -> bool:
-        """Make a call that requires a leader. A member checks that before the login, which needs a quorum."""
+        """Send an RPC that requires a leader. A member checks for a leader before it checks the login."""
         caller = self._caller.with_metadata(self._caller.metadata(require_leader=True))
         try:
             run_sync(caller.call(rpcs.STATUS, pb.StatusRequest(), timeout=self._timeout_s, repeatable=False))
@@ -196,19 +196,19 @@ class RemoteSource:
             return {}
 
     def _port(self, contact: Contact) -> Port | None:
-        """Inspect the port. It is tried without the client's certificate only if no flag tells the result."""
+        """Inspect the TLS port. Connect without a certificate only if `--client-cert-auth` is unknown."""
         port = self._dialer.inspect(as_stranger=False)
         if port is None or not self._dialer.has_certificate:
             return port
         flag = contact.metrics.flags.get("client-cert-auth") if contact.metrics else None
         if flag in ("true", "false"):
             return replace(port, needs_certificate=flag == "true")
-        # With TLS 1.2, a refusal leaves no handshake.
+        # With TLS 1.2, a rejected client never completes the handshake.
         stranger = self._access.port_without_certificate(self.url)
         return replace(port, needs_certificate=stranger is None or stranger.needs_certificate)
 
     def with_exact_clock(self, contact: Contact) -> Contact:
-        """Fetch dates for a second. They have whole seconds, and each one narrows the offset."""
+        """Poll the HTTP Date header for one second. Its resolution is 1 s; each sample narrows the offset."""
         clock, end = contact.clock, time.monotonic() + 1
         while clock is not None and time.monotonic() < end:
             try:
@@ -216,7 +216,7 @@ class RemoteSource:
             except OSError:
                 break
             least_s, most_s = max(clock.least_s, other.least_s), min(clock.most_s, other.most_s)
-            if least_s > most_s:  # a clock was set, or the server caches its date
+            if least_s > most_s:  # a clock was adjusted, or the server caches its Date header
                 break
             clock = ClockOffset(least_s, most_s)
             time.sleep(CLOCK_POLL_S)
@@ -229,5 +229,5 @@ def _call_failure(error: EtcdError) -> Failure:
         return Failure(Cause.NO_RESPONSE)
     if error.code is grpc.StatusCode.UNIMPLEMENTED:
         return Failure(Cause.NOT_ETCD)
-    # grpcio's text about a failed connection is long, and the reason is at its end.
+    # grpcio's message for a failed connection is long, and ends with the actual reason.
     return Failure(Cause.CALL_FAILED, str(error).rpartition("last error: ")[2])

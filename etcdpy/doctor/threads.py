@@ -1,4 +1,4 @@
-"""Runs blocking work in daemon threads, so that a member that hangs delays neither others nor the exit."""
+"""Runs blocking work in daemon threads, so that a hung member blocks neither other queries nor the exit."""
 
 from __future__ import annotations
 
@@ -32,6 +32,6 @@ def complete(future: Future[T], work: Callable[[], T]) -> None:
 
 
 def map_at_once(work: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
-    """Call a function for all items at the same time, and return the results in their order."""
+    """Call a function for all items in parallel, and return the results in the order of the items."""
     futures = [start(work, item) for item in items]
     return [future.result() for future in futures]

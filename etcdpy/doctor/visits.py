@@ -1,4 +1,4 @@
-"""The requests to one member, and the comparison of several members' keys."""
+"""Sends doctor's requests to one member, and fetches comparable hashes from several members."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ SLOWED_CLIENTS: Final = rpcs.UnaryRpc(
     "/etcdpy.Overload/SlowedClients", SlowedClientsRequest, SlowedClientsResponse
 )
 NO_RESPONSE: Final = "no response in time"
-# Databases up to this size are compared without `--hash`. A member reads that within about a second.
+# Databases up to this size are compared even without `--hash`. Hashing that much takes about a second.
 SMALL_DATABASE_BYTES: Final = 32_000_000
 USE_HASH: Final = "`etcdpyctl doctor --hash` compares them"
 
 
 @dataclass(slots=True, eq=False)
 class Visit:
-    """A source, its responses so far, and the token to send to it."""
+    """The connection to one member, the responses collected so far, and the token to send."""
 
     source: Source | None
     contact: Contact
@@ -42,7 +42,7 @@ class Visit:
     is_examined: bool = False
 
     def ask_status(self) -> None:
-        """Replace the status. If the call fails, an earlier one stays, unless the token is the cause."""
+        """Refresh the status. On failure keep the previous status, unless it is an authentication error."""
         assert self.source is not None
         try:
             status = self.source.call(rpcs.STATUS, pb.StatusRequest(), self.token)
@@ -53,7 +53,7 @@ class Visit:
             self.contact = replace(self.contact, status=status, refusal="")
 
     def list_members(self) -> str:
-        """Fetch the member's own list, which needs no quorum. Return why there is none."""
+        """Fetch the member's local member list, which needs no quorum. Return the error, or ""."""
         assert self.source is not None
         try:
             self._keep_list(self.source.call(rpcs.MEMBER_LIST, pb.MemberListRequest(), self.token).members)
@@ -66,7 +66,7 @@ class Visit:
         self.contact = replace(self.contact, listed=tuple(members) if is_own else ())
 
     def _confirm_read(self) -> None:
-        """Let the quorum confirm a read. Unlike a key, the list of members can be read during any alarm."""
+        """Perform a linearizable read. It reads the member list, which unlike keys works during any alarm."""
         assert self.source is not None
         started = time.monotonic()
         try:
@@ -79,7 +79,7 @@ class Visit:
         self.contact = replace(self.contact, read_s=read_s)
 
     def examine(self) -> None:
-        """Add a read, the status after it, and the details."""
+        """Perform a linearizable read, then refresh the status and fetch the metrics and other details."""
         self.is_examined = True
         if self.source is None:
             return
@@ -87,35 +87,35 @@ class Visit:
             self.contact = replace(
                 self.contact, applied_before=status.raftAppliedIndex, revision_before=status.header.revision
             )
-            if not status.isLearner:  # learners refuse such reads
+            if not status.isLearner:  # learners reject linearizable reads
                 self._confirm_read()
             self.ask_status()
         self.contact = self.source.with_details(self.contact)
         if self.contact.metrics is not None and self.contact.metrics.slowed_clients:
-            with suppress(EtcdError):  # only root learns the names
+            with suppress(EtcdError):  # only root may list the throttled clients
                 response = self.source.call(SLOWED_CLIENTS, SlowedClientsRequest(), self.token)
                 self.contact = replace(self.contact, slowed=tuple(response.clients))
 
     def examine_again(self) -> None:
-        """Repeat the examination of a member that has confirmed a read, and note whether its view stays."""
+        """Examine the member again if its read succeeded, and record whether its view has changed."""
         if self.contact.is_confirmed:
             view = self.contact.view
             self.examine()
             self.contact = replace(self.contact, is_steady=self.contact.view == view)
 
     def measure_clock(self) -> None:
-        """Narrow the offset of the member's clock."""
+        """Measure the member's clock offset more precisely."""
         if self.source is not None:
             self.contact = self.source.with_exact_clock(self.contact)
 
 
 def hash_all(visits: list[Visit]) -> dict[Visit, Hash | str]:
-    """Hash the keys of the voters at a revision that all have. A compaction needs a second attempt."""
+    """Hash the voters' keys at a revision that all of them have. Retry once if a compaction interferes."""
     missing = dict.fromkeys((one for one in visits if not one.contact.status), "it has sent no status")
     voters = _voters(visits)
     hashes = _hash_at_common_revision(voters)
     if len(_revisions(hashes)) > 1:
-        # Copies, because the statuses of the examination belong to its reads.
+        # Use copies, because each visit must keep the status that was taken right after its read.
         copies = [replace(visit) for visit in voters]
         threads.map_at_once(Visit.ask_status, copies)
         hashes = _hash_at_common_revision(copies)
@@ -123,7 +123,7 @@ def hash_all(visits: list[Visit]) -> dict[Visit, Hash | str]:
 
 
 def hash_if_cheap(visits: list[Visit], *, is_allowed: bool) -> tuple[dict[Visit, Hash | str], str]:
-    """Return the hashes of small databases, and why not all were compared."""
+    """Hash the databases if they are small. Return the hashes, or the reason why they were not compared."""
     voters = _voters(visits)
     statuses = [one.contact.status for one in voters if one.contact.status]
     if len(statuses) < 2:
@@ -158,7 +158,7 @@ def _hash_at_common_revision(voters: list[Visit]) -> list[Hash | str]:
         try:
             response = visit.source.call(rpcs.HASH_KV, pb.HashKVRequest(revision=wanted), visit.token)
         except EtcdError as error:
-            # etcd 3.5 hashes the revision of its last compaction only as the current one.
+            # etcd 3.5 can hash the last compacted revision only when it is requested as revision 0.
             return fetch(visit, 0) if wanted and "compacted" in error.text else error_text(error)
         return Hash(wanted or response.header.revision, response.compact_revision, response.hash)
 
@@ -166,5 +166,5 @@ def _hash_at_common_revision(voters: list[Visit]) -> list[Hash | str]:
 
 
 def error_text(error: EtcdError) -> str:
-    """Return the reason for a failed call."""
+    """Return the message to show for a failed RPC."""
     return NO_RESPONSE if isinstance(error, DeadlineExceeded) else error.text

@@ -1,9 +1,8 @@
-"""`--join`: a member without data founds a cluster, adds itself to one, or replaces its former self.
+"""`--join`: a member without data bootstraps a cluster, adds itself to one, or replaces its former self.
 
-`survey` collects what other members report, `decision` chooses the next step from that, and `joiner` takes
-it. `cluster_api` sends the requests to client ports, and `waiting_port` serves the peer port until the member
-exists. `addresses` checks URLs. No step leaves state behind except in the cluster, so the process can be
-killed at any time.
+`survey` collects what the other members report, `decision` chooses the next step, and `joiner` executes it.
+`cluster_api` sends requests to client ports, `waiting_port` serves the peer port until the member starts, and
+`addresses` validates URLs. All state is kept in the cluster, so the process can be killed at any time.
 
-`force_check` uses the same port and reports before a start with a leftover `--force-new-cluster`.
+`force_check` uses the same peer port and reports to guard a start with a leftover `--force-new-cluster`.
 """

@@ -19,7 +19,7 @@ PORT_MAX = 65_535
 
 
 def find_flaw(url: Url) -> str:
-    """Return why nothing can connect to a URL, although etcd accepts it, or an empty text."""
+    """Return why a URL is unusable even though etcd accepts it, or "" if it is usable."""
     if url.is_unix:
         return ""
     if not 0 < url.port <= PORT_MAX:
@@ -33,7 +33,7 @@ def find_flaw(url: Url) -> str:
 
 
 def means_own_machine(url: Url) -> bool:
-    """Return whether a URL leads each caller to its own machine: loopback, a wildcard or a unix socket."""
+    """Return whether a URL is a loopback address, a wildcard address or a Unix socket."""
     host = url.host.lower().removesuffix(".")
     if url.is_unix or is_loopback(host):
         return True
@@ -48,7 +48,7 @@ def means_own_machine(url: Url) -> bool:
 
 
 async def is_elsewhere(url: Url) -> bool:
-    """Return whether the host of a URL has addresses, and none of them belongs to this machine."""
+    """Return whether a URL's host resolves, and only to addresses of other machines."""
     if url.is_unix:
         return False
     try:

@@ -1,4 +1,4 @@
-"""Lists and changes the members through the client ports of a cluster, with the credentials of `--join`."""
+"""Lists, adds and removes members through a cluster's client ports, with the credentials of `--join`."""
 
 from __future__ import annotations
 
@@ -36,9 +36,9 @@ TEXT_USER_NOT_FOUND = "etcdserver: user name not found"
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """The result of MemberList at one URL: a view and the id of the member there, or an error.
+    """The result of MemberList at one URL: the member list and the responder's id, or an error.
 
-    `is_answered` means that a server has responded, if only with an error.
+    `is_answered` is true if a server responded, even with an error.
     """
 
     url: str
@@ -49,15 +49,15 @@ class Listing:
 
 
 class ClusterApi:
-    """A client for the Cluster service. The constructor raises ConfigError for a bad URL or file.
+    """A client for the Cluster service. The constructor raises ConfigError for an invalid URL or file.
 
     Args:
         root_password: used if the settings contain no password.
-        log: gets the warnings about certificates.
+        log: receives warnings about certificates.
 
     Attributes:
-        join_urls: those of `--join` and `--join-optional-urls`.
-        required_urls: those of `--join`.
+        join_urls: the URLs of `--join` and `--join-optional-urls`.
+        required_urls: the URLs of `--join` only.
     """
 
     def __init__(self, config: Config, root_password: str = "", log: Logger | None = None) -> None:
@@ -77,9 +77,10 @@ class ClusterApi:
         self._changes = 0
 
     def usable_urls(self, members: Iterable[Member]) -> list[Url]:
-        """Return the client URLs of members, except those that should not get our credentials.
+        """Return the members' client URLs that may safely receive our credentials.
 
-        These are URLs without TLS if `--join` uses it, and those that mean another machine to their member.
+        This excludes plain-text URLs if `--join` uses TLS, wildcard addresses, and the loopback URLs of
+        members on other machines.
         """
         needs_tls = any(url.is_secure for url in self.join_urls)
         is_one_machine = all(url.is_local for url in self.join_urls)
@@ -93,7 +94,7 @@ class ClusterApi:
         ]
 
     async def list_members(self, urls: Iterable[Url]) -> list[Listing]:
-        """Request the members at all URLs at once. The lists need no quorum and may be out of date."""
+        """Request the member list at all URLs in parallel. The lists need no quorum and may be stale."""
         return await asyncio.gather(*map(self._list_at, dict.fromkeys(urls)))
 
     async def _list_at(self, url: Url) -> Listing:
@@ -102,12 +103,12 @@ class ClusterApi:
         listing = await self._list_with(self._client_at(url), url)
         if listing.is_answered or not self._password or isinstance(listing.error, OSError):
             return listing
-        # A login needs a quorum, so a member that is cut off responds only to a request without one.
+        # A login needs a quorum, so a member that is cut off responds only to anonymous requests.
         anonymous = await self._list_with(self._anonymous, url)
         return replace(listing, is_answered=anonymous.is_answered) if anonymous.view is None else anonymous
 
     def _client_at(self, url: str) -> AsyncClient:
-        """Return a client that also logs in at this URL, because those of `--join` may be down."""
+        """Return a client that logs in at `url` itself, because the members in `--join` may be down."""
         if not self._password:
             return self._anonymous.at(url)
         if url not in self._logged_in:
@@ -134,7 +135,7 @@ class ClusterApi:
         return Listing(url, view, response.header.member_id)
 
     async def read_space(self, listings: Iterable[Listing]) -> tuple[Space, ...]:
-        """Return the size and quota of each member that has listed the members and answers Status."""
+        """Return the database size and quota of each member that answered MemberList and answers Status."""
         urls = {one.member_id: one.url for one in listings if one.view is not None}
         found = await asyncio.gather(*map(self._read_space_at, urls.values()))
         return tuple(one for one in found if one is not None)
@@ -149,9 +150,9 @@ class ClusterApi:
         return Space(status.dbSize, status.dbSizeQuota)
 
     def client_for(self, cluster_id: int, listings: Sequence[Listing]) -> AsyncClient:
-        """Return a client for one change, at a URL that has just answered for this cluster.
+        """Return a client for one membership change, at a URL that has just responded for this cluster.
 
-        The URLs take turns, because a member that lists the others may be cut off from them.
+        The URLs are used round-robin, because a member that answers MemberList may be cut off from its peers.
 
         Raises:
             EtcdError: there is no such URL.
@@ -171,10 +172,10 @@ class ClusterApi:
 
 
 def is_denial(error: Exception | None) -> bool:
-    """Return whether an error means that the credentials are missing, wrong, or not those of an admin."""
+    """Return whether an error means that the credentials are missing or wrong, or lack the root role."""
     if not isinstance(error, EtcdError):
         return False
-    is_unknown_user = error.text == TEXT_USER_NOT_FOUND  # the common name of the certificate
+    is_unknown_user = error.text == TEXT_USER_NOT_FOUND  # the certificate's common name is not a user
     return isinstance(error, AuthFailed | PermissionDenied) or is_token_refused(error) or is_unknown_user
 
 
@@ -201,7 +202,7 @@ def valid_urls(texts: Iterable[str]) -> list[Url]:
 
 
 async def _connect(url: Url) -> None:
-    """Raise OSError if nothing listens at a URL. The client would try again until its timeout."""
+    """Raise OSError if nothing listens at a URL. The gRPC client would retry until its timeout."""
     opening = (
         asyncio.open_unix_connection(url.address)
         if url.is_unix
@@ -224,7 +225,7 @@ def _read_password(config: Config) -> str:
 
 
 def _tls(config: Config, log: Logger | None) -> Tls:
-    """Return the TLS settings of `--join`. The defaults are the files of the member's own client port."""
+    """Return the TLS settings of `--join`, which default to the files of the member's own client port."""
     pairs = (
         (config.join_cert, config.join_key),
         (config.client_cert_file, config.client_key_file),

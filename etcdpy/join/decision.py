@@ -1,18 +1,19 @@
-"""Chooses the next step of a member without data, as a pure function of what it has seen.
+"""Chooses the next step for a member without data, as a pure function of the survey results.
 
-Silence never permits a step: a member that does not answer may be running, and may have the only copy of the
-data. Three steps can do harm, and each needs evidence:
+A missing response never justifies a step: the silent member may be running, and may hold the only copy of the
+data. Three steps can do harm, and each requires evidence:
 
-- Founding. The ids of founders follow from the flags, so a founder that has lost its data would return with
-  its vote and its log forgotten. All other founders must report that nothing has happened yet.
-- Removing. All other voters must be healthy, and each of them must be dialling this process in search of the
-  old member. They do that only while they have no connection to it, and only if its URL leads here.
-- Adopting the id of a voter that has not started. It may have voted before it could publish its URLs. That is
-  harmless if all other voters follow a leader and have applied what is committed, or if there is only one
-  other voter, without which nothing is decided.
+- Bootstrapping. The initial members ("founders") derive their ids from the flags, so a founder that lost its
+  data would return under its old id without its vote and its log. All other founders must report that they
+  have no history.
+- Removing the old member. All other voters must be healthy, and each must be dialling this process to reach
+  the old member. A voter does that only if it has no connection to the old member and the old URL leads here.
+- Adopting the id of an unstarted voter. That voter may have voted before it published its URLs. This is
+  harmless if all other voters follow a leader and have applied all committed entries, or if there is only one
+  other voter, which every decision needs.
 
-A member that would harm the cluster is refused before the first change: one whose quota is too small raises
-the NOSPACE alarm for all, and a learner that nobody can reach blocks later joins.
+A member that would harm the cluster is rejected before the first change. With too small a quota it would
+raise NOSPACE for all members, and as an unreachable learner it would block later joins.
 """
 
 from __future__ import annotations
@@ -31,16 +32,16 @@ if TYPE_CHECKING:
     from etcdpy.cluster import Member
     from etcdpy.cluster.founding import FoundingReport
 
-# The quota must exceed the database by this much, because writes continue and etcd counts pages differently.
+# The quota must exceed the database size by this margin: writes continue, and etcd counts pages differently.
 QUOTA_MARGIN_PERCENT = 10
 
 
 @dataclass(frozen=True, slots=True)
 class Applicant:
-    """The settings of the member without data.
+    """The settings of the member that wants to join.
 
     Attributes:
-        founding: the cluster that it may found.
+        founding: the cluster that it may bootstrap.
         quota_bytes: negative for no quota.
     """
 
@@ -54,7 +55,7 @@ class Applicant:
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """A list of the members, sorted by id, as one of them has reported it."""
+    """The member list as reported by one member, sorted by id."""
 
     cluster_id: int
     members: tuple[Member, ...]
@@ -62,7 +63,7 @@ class View:
 
 @dataclass(frozen=True, slots=True)
 class Space:
-    """The database size of a member and its quota, which is negative for none and 0 if it is not reported."""
+    """A member's database size and quota. The quota is negative if unlimited, and 0 if not reported."""
 
     size_bytes: int
     quota_bytes: int = 0
@@ -82,17 +83,17 @@ class Seen:
     """The results of one survey.
 
     Attributes:
-        reports: by member id, of the other founders and voters that have answered on their peer ports.
-        views: the lists of members from `--join` and from peer ports. They may be out of date.
-        confirmed: by member id, the lists of the voters that have just confirmed a read with a quorum.
-        dials: those of the last seconds.
-        earlier_call: a dial, at any time, by a member that is not one of the founders.
+        reports: the responses of the other founders and voters on their peer ports, by member id.
+        views: the member lists from the `--join` URLs and from peer ports. They may be stale.
+        confirmed: the member lists of the voters that have just served a linearizable read, by member id.
+        dials: the dials received in the last few seconds.
+        earlier_call: a dial, received at any time, from a member that is not a founder.
         has_listened: whether the peer port has been open long enough for running members to dial it.
-        foreign_urls: the URLs of `--join` that belong to no founder, and to no other member without data.
-        occupied_url: a URL of this member, or of the one that it would replace, at which another one answers.
-        failure: why URLs of `--join` have given no list of members.
-        is_denied: whether the reason is that the cluster refuses our credentials.
-        space: of the members that have reported it.
+        foreign_urls: the `--join` URLs that belong neither to a founder nor to another member without data.
+        occupied_url: a URL of this member, or of the member to replace, at which another process responds.
+        failure: why `--join` URLs returned no member list.
+        is_denied: whether that failure is a rejection of our credentials.
+        space: the sizes and quotas of the members that reported them.
         remote_url: a peer URL of a voter on another machine.
     """
 
@@ -112,14 +113,14 @@ class Seen:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """Start as a founder of this cluster."""
+    """Bootstrap `cluster` as one of its initial members."""
 
     cluster: Cluster
 
 
 @dataclass(frozen=True, slots=True)
 class Adopt:
-    """Start with an empty log as `cluster.local`, a member that has not started."""
+    """Start with an empty log as `cluster.local`, a member that was added but has never started."""
 
     cluster: Cluster
 
@@ -141,14 +142,14 @@ class Remove:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Do nothing and look again."""
+    """Change nothing, and repeat the survey."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Refuse:
-    """End with an error, because the settings contradict the cluster."""
+    """Exit with an error, because the settings conflict with the cluster."""
 
     reason: str
 
@@ -207,7 +208,7 @@ def _without_cluster(applicant: Applicant, seen: Seen) -> Step:
 
 
 def _find_founding_obstacle(cluster: Cluster, seen: Seen) -> str:
-    """Return why the cluster must not be founded now, or an empty text."""
+    """Return why the cluster must not be bootstrapped now, or "" if it may be."""
     if silent := [one for one in cluster.others if one.id not in seen.reports]:
         return f"no answer from {_names(silent)}"
     for member in cluster.others:
@@ -234,7 +235,7 @@ def _find_founding_obstacle(cluster: Cluster, seen: Seen) -> str:
 
 
 def _find_conflict(applicant: Applicant, view: View, own: Member | None) -> str:
-    """Return the error for a member that has only our name or only our peer URLs, or an empty text."""
+    """Return an error message if a member matches only our name or only our peer URLs, otherwise ""."""
     for member in view.members:
         urls = ",".join(member.peer_urls)
         if member is own:
@@ -257,9 +258,9 @@ def _find_conflict(applicant: Applicant, view: View, own: Member | None) -> str:
 
 
 def _check_quota(applicant: Applicant, space: tuple[Space, ...]) -> Refuse | None:
-    """Refuse a quota that cannot hold the data, unless no member has a larger one.
+    """Reject a quota that cannot hold the data, unless no member has a larger quota.
 
-    Free pages count, because a member that receives the log instead of a snapshot grows to the same size.
+    Free pages count, because a member that replays the log instead of a snapshot grows to the same size.
     """
     size_bytes = max((one.size_bytes for one in space), default=0)
     needed_bytes = size_bytes * (100 + QUOTA_MARGIN_PERCENT) // 100
@@ -289,7 +290,7 @@ def _check_peer_urls(applicant: Applicant, seen: Seen) -> Refuse | None:
 
 
 def _is_second_voter(view: View, own: Member | None) -> bool:
-    """Return whether we are the unstarted one of two voters. Such a cluster has no quorum before we start."""
+    """Return whether we are the unstarted voter in a cluster of two, which has no quorum until we start."""
     if own is None or own.is_learner or own.client_urls:
         return False
     return len(_other_voters(view, own)) == 1
@@ -307,7 +308,7 @@ def _add(applicant: Applicant, seen: Seen, view: View) -> Step:
 def _replace(applicant: Applicant, seen: Seen, view: View, old: Member) -> Step:
     voters = _other_voters(view, old)
     return (
-        _check_peer_urls(applicant, seen)  # otherwise the addition would be refused after the removal
+        _check_peer_urls(applicant, seen)  # check first, so that adding cannot fail after the removal
         or _wait_for_health(seen, voters)
         or _wait_for_dials(seen, view, old, voters)
         or _wait_for_place(applicant, view, old)
@@ -321,7 +322,7 @@ def _adopt(applicant: Applicant, seen: Seen, view: View, own: Member) -> Step:
     if own.is_learner:
         voters = [one for one in voters if one.id in seen.confirmed]
     elif not _is_second_voter(view, own):
-        # Otherwise two founders that have missed the founding would wait for each other.
+        # Ignore unstarted, empty founders. Two that missed the bootstrap would otherwise wait for each other.
         voters = [one for one in voters if one.client_urls or not _is_empty(seen, one)]
         if waiting := _wait_for_health(seen, voters):
             return waiting
@@ -352,7 +353,11 @@ def _wait_for_place(applicant: Applicant, view: View, old: Member | None) -> Wai
 
 
 def _wait_for_size(applicant: Applicant, seen: Seen) -> Step | None:
-    """Require a size before a change. A member that was added by hand may lack the credentials to read it."""
+    """Wait for the database size before adding or removing a member.
+
+    Adopting an id skips this check, because a manually added member may lack the credentials to read the
+    size.
+    """
     if seen.space or applicant.quota_bytes < 0:
         return None
     if seen.is_denied:

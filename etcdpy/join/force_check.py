@@ -1,7 +1,7 @@
-"""Refuses a start with a leftover `--force-new-cluster` while another voter still has the cluster's data.
+"""Refuses to start with a leftover `--force-new-cluster` while another voter still has the cluster's data.
 
-This runs before anything is changed. The member answers on its peer port meanwhile, because the others may
-have the flag too and wait in the same way.
+The check runs before anything is changed. The member serves its peer port meanwhile, because the other
+members may have the flag too and run the same check.
 """
 
 from __future__ import annotations
@@ -31,16 +31,16 @@ if TYPE_CHECKING:
 WAIT_S = 30.0
 REQUEST_TIMEOUT_S = 2.0
 PAUSE_S = 0.1
-# The port stays open this long after a refusal, so that another member that waits sees this one too.
+# Keep the port open this long after refusing, so that a peer running the same check also sees this member.
 LINGER_S = 1.0
 
 
 async def check_force(config: Config, log: Logger, tls: PeerTls | None, stored: StoredCluster) -> None:
-    """Wait until each other voter has answered without data, but no longer than `WAIT_S`.
+    """Wait up to `WAIT_S` until every other voter has reported that it has no data of this cluster.
 
     Raises:
-        BootstrapError: one has answered with data.
-        OSError: an address of the member cannot be bound.
+        BootstrapError: a voter has the data.
+        OSError: one of the member's addresses cannot be bound.
     """
     if not stored.other_voters:
         return
@@ -91,9 +91,9 @@ async def _find_voter_with_data(client: HttpClient, stored: StoredCluster) -> Me
 
 
 async def _has_data(client: HttpClient, stored: StoredCluster, voter: Member) -> bool | None:
-    """Return whether a voter has data of our cluster and history; None if it does not say.
+    """Return whether a voter has data with our cluster id and history id; None if it does not respond.
 
-    A voter that runs but cannot be asked, because a certificate is refused, must be assumed to have it.
+    If the voter runs but a certificate is rejected, assume that it has the data.
     """
     cluster_id = stored.identity.cluster_id
     headers = identity_headers(cluster_id, stored.history_id)
@@ -115,7 +115,7 @@ async def _has_data(client: HttpClient, stored: StoredCluster, voter: Member) ->
             return False
         if report.cluster_id:
             return report.cluster_id == cluster_id
-        # etcd and the first releases have no such report.
+        # etcd and early etcdpy releases send no founding report, so use their member list.
         if (running := await fetch_members(client, [url], REQUEST_TIMEOUT_S)) is not None:
             return running.cluster_id == cluster_id
     return None

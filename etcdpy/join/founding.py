@@ -1,4 +1,4 @@
-"""The cluster that a member with `--join` may found. A voter with data imports only this module."""
+"""The cluster that a member with `--join` may bootstrap. A voter with data needs no other `join` module."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def founding_cluster(config: Config) -> Cluster | None:
-    """Return the new cluster of `--initial-cluster`, None if that is not given or does not list this member.
+    """Return the cluster that `--initial-cluster` describes; None if this member may not bootstrap it.
 
     Raises:
         BootstrapError, ConfigError: the flag is invalid.
@@ -28,7 +28,7 @@ def founding_cluster(config: Config) -> Cluster | None:
 
 
 def is_founder(config: Config, member_id: int) -> bool:
-    """Return whether a member has the id of a founder. One that was added, or has replaced one, has not."""
+    """Return whether an id is that of an initial member. Added and replaced members have different ids."""
     try:
         cluster = founding_cluster(config)
     except (BootstrapError, ConfigError):

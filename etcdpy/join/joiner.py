@@ -1,4 +1,4 @@
-"""Takes the steps that `decision` chooses until the member can start, and then has it promoted."""
+"""Executes the steps that `decision` chooses until the member can start, and then requests its promotion."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ REPEAT_LOG_S = 30.0
 
 
 async def find_place(config: Config, log: Logger, tls: PeerTls | None, root_password: str) -> Found | Adopt:
-    """Wait until a member without data can found a cluster or has an id in one.
+    """Wait until a member without data can bootstrap a cluster, or has an id in an existing one.
 
     Raises:
-        BootstrapError, ConfigError: the settings contradict each other or the cluster.
-        OSError: an address of the member cannot be bound.
+        BootstrapError, ConfigError: the settings conflict with each other or with the cluster.
+        OSError: one of the member's addresses cannot be bound.
     """
     applicant, listed = await _read_settings(config)
     ids = (0, 0) if applicant.founding is None else (applicant.founding.id, applicant.founding.local.id)
@@ -61,10 +61,10 @@ async def find_place(config: Config, log: Logger, tls: PeerTls | None, root_pass
 
 
 async def promote(member: Member, log: Logger, root_password: str) -> None:
-    """Request the promotion of a running learner until it votes. An operator may also promote it.
+    """Request the promotion of a running learner until it is a voter. An operator may promote it meanwhile.
 
     Raises:
-        ConfigError: a file with credentials cannot be read.
+        ConfigError: a credentials file cannot be read.
     """
     waiting = _Waiting(log, "waiting for the promotion to a voter")
     api = ClusterApi(member.config, root_password, log)
@@ -76,13 +76,13 @@ async def promote(member: Member, log: Logger, root_password: str) -> None:
             if all(one.view is None for one in listings):
                 listings += await api.list_members(api.join_urls)
             try:
-                # Repeating is harmless: the cluster refuses to promote a member that is a voter already.
+                # Retrying is harmless: the cluster refuses to promote a member that is already a voter.
                 await api.client_for(member.cluster_id, listings).member_promote(member.member_id)
             except EtcdError as error:
                 if member.is_learner:
                     await waiting.pause(describe_denial(error) if is_denial(error) else str(error))
             else:
-                await asyncio.sleep(PAUSE_S_MIN)  # until this member has applied the change
+                await asyncio.sleep(PAUSE_S_MIN)  # give this member time to apply the change
     finally:
         await api.close()
     log.info("promoted to a voter", local_member_id=f"{member.member_id:x}")
@@ -105,7 +105,7 @@ async def _read_settings(config: Config) -> tuple[Applicant, list[tuple[str, ...
 
 
 class _Steps:
-    """Looks, decides and acts, again and again. Each change is followed by a new look."""
+    """The loop that surveys the cluster, decides and acts. Each change is followed by a new survey."""
 
     def __init__(
         self, applicant: Applicant, survey: Survey, api: ClusterApi, http: HttpClient, log: Logger
@@ -149,7 +149,7 @@ class _Steps:
             self._log.warn("could not check that the quota holds the data", quota_size_bytes=quota_bytes)
 
     async def _check_versions(self, step: Adopt | Add | Remove) -> None:
-        """Check the cluster's version before anything is changed. A new cluster has none for a moment."""
+        """Check the cluster version before changing anything. A new cluster briefly has no version."""
         members = step.cluster.members if isinstance(step, Adopt) else step.view.members
         others = [one for one in members if set(one.peer_urls) != set(self._applicant.peer_urls)]
         self._is_compatible = await is_version_reported(self._http, others, self._log)
@@ -157,9 +157,10 @@ class _Steps:
             await self._waiting.pause("no member reports the version of the cluster")
 
     async def _change(self, step: Add | Remove) -> None:
-        """Send one change. After an error, the next survey decides whether it is sent again.
+        """Send one membership change. After an error, the next survey decides whether to retry.
 
-        The cluster refuses a second or late copy: the peer URLs are taken, or the removed id is gone.
+        The cluster rejects a duplicate or delayed request: the peer URLs are taken, or the id is already
+        removed.
         """
         try:
             client = self._api.client_for(step.view.cluster_id, self._survey.listings)
@@ -179,7 +180,7 @@ class _Steps:
 
 
 class _Waiting:
-    """Pauses between attempts, and logs the reason when it changes and from time to time."""
+    """Backs off between attempts, and logs the reason for waiting periodically and whenever it changes."""
 
     def __init__(self, log: Logger, message: str) -> None:
         self._log = log
@@ -189,7 +190,7 @@ class _Waiting:
         self._pause_s = PAUSE_S_MIN
 
     def reset(self) -> None:
-        """Shorten the pause after progress."""
+        """Reset the backoff after progress."""
         self._pause_s = PAUSE_S_MIN
 
     async def pause(self, reason: str) -> None:

@@ -1,8 +1,8 @@
-"""Collects what a member without data can see of its cluster. It changes nothing.
+"""Collects what a member without data can observe of its cluster, without changing anything.
 
-The client URLs of `--join` and the peer URLs of `--initial-cluster` lead to the members. Their health is read
-on the peer ports, which also answer without a quorum. GET /downgrade/enabled serves as the check, because
-every release of etcd and etcdpy confirms a linearizable read for it.
+Members are discovered through the client URLs of `--join` and the peer URLs of `--initial-cluster`. Their
+health is checked on the peer ports, which respond even without a quorum. The check is GET /downgrade/enabled,
+because every release of etcd and etcdpy performs a linearizable read for it.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ PEER_TIMEOUT_S = 2.0
 
 
 class _Answer(NamedTuple):
-    """What a peer port has answered. `is_healthy` means that `view` was read after a confirmed read."""
+    """The responses of one peer port. `is_healthy` means that `view` was read after a linearizable read."""
 
     report: FoundingReport | None = None
     view: View | None = None
@@ -43,13 +43,13 @@ class _Answer(NamedTuple):
 
 
 class Survey:
-    """Asks the members, once for each call of `look`.
+    """Queries the cluster's members each time `look` is called.
 
     Args:
         listed: the peer URLs of each other member in `--initial-cluster`.
 
     Attributes:
-        listings: the results at client URLs in the last survey.
+        listings: the MemberList results at the client URLs in the last survey.
     """
 
     def __init__(
@@ -69,9 +69,10 @@ class Survey:
         self.listings: list[Listing] = []
 
     async def look(self) -> Seen:
-        """Return what can be seen now."""
+        """Query all known members and return the results."""
         has_listened = self._port.has_listened
-        # Members that a survey has discovered have not been asked in it, so their absence would mislead.
+        # Repeat while new members are discovered. They have not been queried yet, and would appear to be
+        # down.
         while True:
             asked = self._known
             seen = await self._ask_all(asked, has_listened)
@@ -154,9 +155,9 @@ class Survey:
         return report is not None and report.process != self._port.report.process
 
     def _running_at(self, former: Sequence[Member]) -> list[str]:
-        """Return the client URLs of our former self at which it may still answer."""
+        """Return the client URLs at which the member that we would replace may still be running."""
         urls, ids = self._api.usable_urls(former), {one.id for one in former}
-        # If no member accepts our credentials, nothing can be removed, and that is the error to report.
+        # If no member accepts our credentials, nothing can be removed, so report that error instead.
         is_accepted = any(one.view is not None for one in self.listings)
         return [
             one.url
@@ -166,7 +167,7 @@ class Survey:
         ]
 
     async def _find_foreign_urls(self, reports: Mapping[int, FoundingReport]) -> Urls:
-        """Return the URLs of `--join` that belong to no founder, and to no other member without data."""
+        """Return the `--join` URLs that belong neither to a founder nor to another member without data."""
         cluster = self._applicant.founding
         if cluster is None or any(one.id not in reports for one in cluster.others):
             return self._api.required_urls
@@ -188,7 +189,7 @@ class Survey:
 def _confirmed_views(
     voters: Iterable[Member], answers: Mapping[Urls, _Answer], cluster_ids: set[int]
 ) -> dict[int, View]:
-    """Return the views of the healthy voters. Another member or cluster may have taken over a voter's URL."""
+    """Return the healthy voters' member lists, ignoring URLs that now lead to another member or cluster."""
     confirmed = {}
     for voter in voters:
         report, view, is_healthy = answers[voter.peer_urls]

@@ -1,7 +1,7 @@
-"""Holds the ports of a member that has no data yet, and serves its peer port until the member exists.
+"""Reserves the ports of a member that has no data yet, and serves its peer port until the member starts.
 
-Other founders read its report there. Any other request ends its connection, so that members treat this one as
-down. The raft streams that members try to open show who looks for a member at this address.
+The other initial members fetch its founding report there. Any other request closes the connection, so that
+peers treat this member as down. Incoming raft streams reveal which peers expect a member at this address.
 """
 
 from __future__ import annotations
@@ -35,14 +35,14 @@ if TYPE_CHECKING:
     from etcdpy.logs.logger import Logger
     from etcdpy.peer.tls import PeerTls
 
-# Members repeat a failed dial every 100 ms.
+# Members retry a failed dial every 100 ms, so this is long enough for every running peer to dial.
 LISTEN_S = 1.0
 DIAL_AGE_S_MAX = 2.0
-# Each other member causes one entry.
+# Maximum number of recorded dials. Each peer normally accounts for one.
 DIALS_MAX = 1024
-# In a request for the report: the client URLs of the sender, which has no data either. Percent-encoded.
+# Header of a report request: the percent-encoded client URLs of the sender, which has no data either.
 EMPTY_URLS = "x-etcdpy-empty-urls"
-# The sender repeats it in each of its surveys, which silent members prolong.
+# How long that header stays valid. The sender repeats it in each survey, but unresponsive members slow those.
 EMPTY_AGE_S_MAX = 10.0
 
 
@@ -50,11 +50,11 @@ class WaitingPort:
     """The peer port of a member without data.
 
     Args:
-        founding: the cluster that the member may found.
+        founding: the cluster that the member may bootstrap.
 
     Attributes:
-        earlier_call: the first dial by a member outside of that cluster. It is kept, because a survivor
-            stops dialling when it is restarted or forced, and still has the data.
+        earlier_call: the first dial from a member outside that cluster. It never expires, because a surviving
+            member stops dialling when it is restarted or forced, but still has the data.
     """
 
     def __init__(
@@ -76,9 +76,9 @@ class WaitingPort:
 
     @asynccontextmanager
     async def serving(self, config: Config) -> AsyncIterator[None]:
-        """Bind all addresses of the member and serve the peer port.
+        """Bind all of the member's addresses and serve the peer port.
 
-        `--socket-reuse-port` is ignored, because the addresses of a running member must be refused.
+        `--socket-reuse-port` is ignored, so that binding fails if a running member uses the same addresses.
 
         Raises:
             OSError: an address is in use, or cannot be bound.
@@ -113,14 +113,14 @@ class WaitingPort:
         return self._loop.time() - self._opened_at >= LISTEN_S
 
     def recent_dials(self) -> frozenset[Dial]:
-        """Return the dials of the last seconds. Also closes connections that have timed out."""
+        """Return the dials of the last few seconds. Also close connections that have timed out."""
         now = self._loop.time()
         self._http.tick(now)
         self._dialled_at = {dial: at for dial, at in self._dialled_at.items() if now - at <= DIAL_AGE_S_MAX}
         return frozenset(self._dialled_at)
 
     def empty_urls(self) -> set[str]:
-        """Return the URLs of `--join` whose members have said in the last seconds that they have no data."""
+        """Return the `--join` URLs whose members have recently reported that they have no data."""
         return {url for url, at in self._empty_at.items() if self._loop.time() - at <= EMPTY_AGE_S_MAX}
 
     async def _handle(self, request: Request) -> Response | None:
@@ -152,7 +152,7 @@ class WaitingPort:
 
 
 async def _check_socket_file(url: Url) -> None:
-    """Raise OSError if a process listens at a unix socket. Binding would just replace its file."""
+    """Raise OSError if a process listens on a Unix socket. Binding would silently replace the socket file."""
     if not url.is_unix:
         return
     try:

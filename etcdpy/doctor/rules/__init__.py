@@ -1,6 +1,6 @@
-"""Judges observations. A rule is a pure function that yields findings, and the checks that it cannot make.
+"""Turns observations into a report. Each rule is a pure function that yields findings and skipped checks.
 
-To add one, put it into `RULES`, give its code a page in `doctor/pages.py` and a row in the manual.
+To add a rule, put it into `RULES`, and give its code a page in `doctor/pages.py` and a row in the manual.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ RULES: Final = (
     security.check_client_ports,
     security.check_peer_ports,
 )
-# By the code of the worst finding. Other failures are those of the connection.
+# Report titles by the code of the most severe finding. Unlisted codes are connection failures.
 _FAILING_TITLES: Final = {
     "no-quorum": "The cluster has no quorum",
     "no-leader": "The cluster has no leader",
@@ -75,7 +75,7 @@ _FAILING_TITLES: Final = {
 
 
 def judge(seen: Observations) -> Report:
-    """Apply all rules."""
+    """Apply all rules and return the report."""
     results = list(dict.fromkeys(result for rule in RULES for result in rule(seen)))
     findings = sorted((one for one in results if isinstance(one, Finding)), key=lambda one: -one.level)
     quorum = find_quorum(seen)

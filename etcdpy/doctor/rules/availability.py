@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def check_endpoints(seen: Observations) -> Iterator[Finding]:
-    """Report the given endpoints that fail, unless they are reported as members, and the login."""
+    """Report a failed login, and failed endpoints that are not already reported as members."""
     level = Level.FAILING if all(contact.failure for contact in seen.endpoints) else Level.WARNING
     of_members = [member.contact for member in seen.members]
     for contact in seen.endpoints:
@@ -28,7 +28,7 @@ def check_endpoints(seen: Observations) -> Iterator[Finding]:
 
 
 def check_quorum(seen: Observations) -> Iterator[Finding | Unchecked]:
-    """Report a cluster that cannot write, and a number of voters that adds risk without any gain."""
+    """Report a missing quorum or leader, and an even number of voters."""
     if all(contact.failure for contact in seen.endpoints):
         return
     quorum = find_quorum(seen)
@@ -55,7 +55,7 @@ def check_quorum(seen: Observations) -> Iterator[Finding | Unchecked]:
 
 
 def _without_quorum(spare: int | None, seen: Observations) -> Finding:
-    # A member that waits for a quorum and is connected has its data, and votes.
+    # A waiting member that is connected to its peers has its data and can vote.
     waiting = [one for one in seen.members if state_of(one, seen) is State.WAITING and not one.is_learner]
     if spare is not None:
         spare += sum(not is_isolated(one, seen) for one in waiting)
@@ -78,7 +78,7 @@ def _without_quorum(spare: int | None, seen: Observations) -> Finding:
 
 
 def check_versions(seen: Observations) -> Iterator[Finding]:
-    """Report different minor versions. etcdpy has the version of the API that it implements."""
+    """Report mixed minor versions. An etcdpy member reports the etcd API version that it implements."""
     by_version: defaultdict[str, list[str]] = defaultdict(list)
     for member in seen.members:
         if member.status is not None and not is_backup_learner(member, seen):

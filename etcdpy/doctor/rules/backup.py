@@ -1,4 +1,4 @@
-"""Rules about continuous backup, and about the learner that archives a cluster whose voters do not."""
+"""Rules about continuous backup, including a learner that runs the backup on behalf of the voters."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ if TYPE_CHECKING:
 
     from etcdpy.doctor.observations import Backup, Member, Observations
 
-# The limit of the alert EtcdBackupLags. Another member has taken over by then.
+# The threshold of the alert EtcdBackupLags. By then another member has replaced a failed uploader.
 UNARCHIVED_AGE_S_MAX: Final = 60
-# With a long --backup-interval, the limit is so many of them, as for the log line `backup is behind`.
+# With a long --backup-interval, the threshold is this many intervals, as for the log line `backup is behind`.
 UNARCHIVED_INTERVALS_MAX: Final = 3
-# A gap and lost files cannot be repaired, so they are reported only for this time.
+# How long gaps and lost files are reported. They cannot be repaired, so the finding has to expire.
 GAP_REPORTED_S: Final = 24 * 3600
-# The limit of the alert EtcdBackupNotPruned. Pruning is tried each hour, and may meet a short outage.
+# The threshold of the alert EtcdBackupNotPruned. Pruning runs hourly, and may fail during a short outage.
 PRUNING_FAILURES_MAX: Final = 2
-# The limit of the alert EtcdBackupFails. Members check the archive each hour.
+# The threshold of the alert EtcdBackupFails. Members check the archive hourly.
 UNCHECKED_S_MAX: Final = 3 * 3600
-# For each flag that a member has lost: the consequence, and how to confirm that it is intended.
+# For each backup flag that has gone missing: the consequence, and how to confirm that this is intended.
 LOST_FLAGS: Final = {
     "backup-url": ("it makes no backup", "--backup-url=none"),
     "backup-recipient": (
@@ -36,19 +36,22 @@ LOST_FLAGS: Final = {
 
 
 def is_backup_learner(member: Member, seen: Observations) -> bool:
-    """Return whether a learner archives for voters that do not. Without its metrics, its name decides."""
+    """Return whether a member is a learner that runs the backup while no voter does.
+
+    If its metrics are missing, a name that contains "backup" is taken as evidence.
+    """
     if not member.is_learner or any(one.backup for one in seen.members if not one.is_learner):
         return False
     return "backup" in member.name.lower() if member.metrics is None else member.backup is not None
 
 
 def unarchived_age_s(seen: Observations) -> int | None:
-    """Return the age of the oldest change that is not archived; None if no member that keeps up archives."""
+    """Return the age of the oldest unarchived change; None if no up-to-date member has a backup."""
     return min((round(backup.unarchived_age_s) for _, backup in _current_backups(seen)), default=None)
 
 
 def check_backup(seen: Observations) -> Iterator[Finding]:
-    """Report an archive that is behind, that no member continues, that has a gap or is not pruned."""
+    """Report a backup that is damaged, lags, has stopped, has a gap or is not pruned."""
     yield from _check_files(seen)
     yield from _check_flags(seen)
     current, age_s = _current_backups(seen), unarchived_age_s(seen)
@@ -93,7 +96,7 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
 
 
 def describe_backup(seen: Observations) -> Iterator[str]:
-    """Yield sentences about the state of the archive, and about what a learner for it costs."""
+    """Yield notes on the state of the archive, and on the drawbacks of a backup learner."""
     current, age_s = _current_backups(seen), unarchived_age_s(seen)
     if age_s is not None:
         revision = max(backup.archived_revision for _, backup in current)
@@ -117,7 +120,7 @@ def describe_backup(seen: Observations) -> Iterator[str]:
 
 
 def _check_files(seen: Observations) -> Iterator[Finding]:
-    """Report what the members' checks of the archive have found. One member that finds damage is enough."""
+    """Report the results of the members' archive checks. Damage counts even if only one member found it."""
     backups = [(member, member.backup) for member in seen.members if member.backup is not None]
     if damaged := [member for member, backup in backups if backup.is_damaged]:
         yield Finding(
@@ -190,7 +193,7 @@ def _age_limit_s(member: Member) -> float:
 
 
 def _current_backups(seen: Observations) -> list[tuple[Member, Backup]]:
-    """Return the archiving members that receive the changes. The others see nothing to archive."""
+    """Return the members with a backup that are up to date. A lagging member would report no backlog."""
     return [
         (member, member.backup)
         for member in seen.members

@@ -20,23 +20,23 @@ if TYPE_CHECKING:
 
     from etcdpy.doctor.observations import Member, Observations
 
-# The white space in etcd's texts varies.
+# The whitespace in etcd's alarm messages varies.
 _ALARM: Final = re.compile(r"(?:memberID:(\d+)\s+)?alarm:(NOSPACE|CORRUPT)")
 _REPLACE: Final = (
     "Save a snapshot of each member, and find out which data is right: the majority may be wrong, and the "
     "member with the higher revision has the writes. Move the leadership to a correct member. Then, one at a "
     "time, stop each wrong one, move its data directory away, and start it with --join."
 )
-# Free pages and history matter from these sizes on, or from a tenth of a small quota.
+# Minimum sizes at which free pages and history are reported. A tenth of the quota applies if that is smaller.
 FREE_BYTES_MIN: Final = 32 << 20
 HISTORY_BYTES_MIN: Final = 64 << 20
-# Old revisions that are too many if there has never been a compaction, and if there was none for a day.
+# Old revisions at which to warn: if the store was never compacted, and if it was not compacted for a day.
 UNCOMPACTED_REVISIONS: Final = 10_000
 STALE_REVISIONS: Final = 1_000_000
 
 
 def check_alarms(seen: Observations) -> Iterator[Finding]:
-    """Report the alarms in the statuses. Listing them with the Alarm call would write to the log."""
+    """Report the alarms listed in the members' statuses. The Alarm RPC would write to the raft log."""
     labels = {member.id: member.label for member in seen.members}
     errors = [error for member in seen.members if member.status for error in member.status.errors]
     for number, kind in sorted({found for error in errors for found in _ALARM.findall(error)}):
@@ -52,10 +52,10 @@ def check_alarms(seen: Observations) -> Iterator[Finding]:
 
 
 def check_hashes(seen: Observations) -> Iterator[Finding | Unchecked]:
-    """Report the members whose keys differ, and with `--hash` those whose hash could not be read."""
+    """Report members whose keys differ. With `--hash`, also report hashes that could not be fetched."""
     if seen.hash_problem:
         yield Unchecked("whether the members have the same keys", seen.hash_problem)
-    # The others have a finding that explains the difference, and a remedy that keeps their writes.
+    # Skip stray and rejected members: their own findings explain the difference and preserve their writes.
     refused = refused_members(seen)
     members = [
         one for one in seen.members if one.id not in refused and state_of(one, seen) is not State.STRAY
@@ -82,7 +82,7 @@ def check_hashes(seen: Observations) -> Iterator[Finding | Unchecked]:
 
 
 def _compare_revisions(members: list[Member]) -> Iterator[Finding]:
-    """Compare the revisions of members that have applied the same entries, and none during their read."""
+    """Compare the revisions of members that stayed at the same applied index during the examination."""
     groups: defaultdict[int, defaultdict[int, list[Member]]] = defaultdict(lambda: defaultdict(list))
     for member in members:
         contact, status = member.contact, member.status
@@ -104,7 +104,7 @@ def _different_data(text: str, by_value: Mapping[int, list[Member]]) -> Finding:
 
 
 def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
-    """Report databases that near their quota, or consist mostly of free pages."""
+    """Report databases that are close to their quota, or consist mostly of free pages."""
     for member in seen.members:
         if member.status is None:
             continue
@@ -143,7 +143,7 @@ def _least_bytes(member: Member, usual: int) -> int:
 
 
 def check_history(seen: Observations) -> Iterator[Finding]:
-    """Report a growing history that nothing compacts. Kubernetes compacts without any flag of the members."""
+    """Report a large uncompacted history. Flags alone do not show this: Kubernetes compacts as a client."""
     retentions = [
         one.metrics.flags.get("auto-compaction-retention", "") for one in seen.members if one.metrics
     ]
@@ -154,7 +154,7 @@ def check_history(seen: Observations) -> Iterator[Finding]:
         if status is None or metrics is None:
             continue
         revisions = status.header.revision - max(metrics.compact_revision, 0)
-        old = revisions - metrics.keys  # at least so many have replaced or deleted a value
+        old = revisions - metrics.keys  # a lower bound on the revisions that replaced or deleted a value
         if metrics.compact_revision > 0:
             since = metrics.compacted_at or metrics.started_at or seen.now
             is_due, when = old >= STALE_REVISIONS and seen.now - since > DAY_S, "not been compacted for a day"

@@ -1,4 +1,4 @@
-"""Rules about members that are not one cluster: their ids, histories, leaders and member lists differ."""
+"""Rules that detect a split cluster: differing cluster ids, histories, leaders or member lists."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 
     from etcdpy.doctor.observations import Contact, Observations
 
-# The texts that Go accepts for a true flag.
+# The spellings of true that Go accepts for a boolean flag, in lower case.
 _TRUE: Final = frozenset({"1", "t", "true"})
-# The start time of one process varies by less than this between two requests.
+# The reported start time of one process varies by less than this between requests.
 START_JITTER_S: Final = 2.0
 _KEEP_ONE: Final = (
     "Stop the members that you do not keep, move their data directories away, and start them with --join. If "
@@ -32,17 +32,20 @@ _KEEP_ONE: Final = (
 
 
 def refused_members(seen: Observations) -> set[int]:
-    """Return the members whose history differs from that of a working member. Without a quorum, all work."""
+    """Return the ids of members whose history id differs from that of a working member.
+
+    Without a quorum, every member that responds counts as working.
+    """
     working = [one.metrics for one in seen.members if one.metrics and state_of(one, seen) is State.WORKS]
     refused = {member_id for metrics in working for member_id in metrics.foreign_peers}
     histories = {metrics.history_id for metrics in working} - {0}
-    # Members that do not reach each other have not noticed it.
+    # Also compare the ids directly: members that are not connected cannot have noticed a mismatch.
     known = {one.id: one.metrics.history_id for one in seen.members if one.metrics and one.metrics.history_id}
     return refused or {member_id for member_id, history_id in known.items() if histories - {history_id}}
 
 
 def check_clusters(seen: Observations) -> Iterator[Finding]:
-    """Report endpoints and members that run in another cluster, as after the restore of a single member."""
+    """Report endpoints and members of a different cluster, for example after one member was restored."""
     clusters: defaultdict[int, list[str]] = defaultdict(list)
     for contact in seen.endpoints:
         if contact.status is not None:
@@ -68,7 +71,7 @@ def check_clusters(seen: Observations) -> Iterator[Finding]:
 
 
 def check_leaders(seen: Observations) -> Iterator[Finding | Unchecked]:
-    """Report members with one cluster id that confirm reads under different leaders or member lists."""
+    """Report members that share a cluster id but serve reads under different leaders or member lists."""
     sides = find_sides(seen)
     if len(sides) > 1:
         groups = "; ".join(
@@ -148,7 +151,7 @@ def _names(contacts: list[Contact], seen: Observations) -> str:
 
 
 def check_histories(seen: Observations) -> Iterator[Finding]:
-    """Report the members that are refused because of their history id."""
+    """Report the members that their peers reject because of a different history id."""
     ids = refused_members(seen)
     refused = [one for one in seen.members if one.id in ids]
     if not refused:
@@ -165,7 +168,7 @@ def check_histories(seen: Observations) -> Iterator[Finding]:
 
 
 def check_force_flag(seen: Observations) -> Iterator[Finding]:
-    """Report each member that runs with `--force-new-cluster` and has other members."""
+    """Report each member that runs with `--force-new-cluster` in a cluster of several members."""
     for member in seen.members if len(seen.members) > 1 else ():
         if member.metrics and member.metrics.flags.get("force-new-cluster", "").lower() in _TRUE:
             yield Finding(

@@ -1,7 +1,7 @@
-"""Derives which members are connected, and how many failures these connections survive.
+"""Determines which members are connected, and how many failures the cluster survives with these links.
 
-Two members exchange raft messages if either can dial the other. Snapshots and lease renewals need a dial by
-their sender.
+Two members exchange raft messages if either can dial the other. Snapshots and lease renewals are sent only on
+connections that their sender has dialled.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
     from etcdpy.doctor.observations import Member, Observations
 
 PEER_NETWORK: Final = "the network, the firewall and the certificates between the peer ports"
-# That of nine members. It bounds the number of combinations that are tried.
+# The failures that nine members survive. This limit bounds the number of combinations to try.
 FAILURES_MAX: Final = 4
 
 
 def dials(one: Member, other: Member) -> bool | None:
-    """Return whether the first member reaches the peer port of the second; None without its metrics."""
+    """Return whether `one` reaches the peer port of `other`; None if `one` sent no metrics."""
     if other.has_foreign_peer_url:
         return False
     return None if one.metrics is None else other.id in one.metrics.connected_peers
@@ -33,7 +33,7 @@ def _follows(one: Member, other: Member) -> bool:
 
 
 def is_linked(one: Member, other: Member) -> bool | None:
-    """Return whether two members exchange raft messages; None if neither says so and one is silent."""
+    """Return whether two members exchange raft messages; None if missing metrics leave that unknown."""
     both = (dials(one, other), dials(other, one))
     if any(both) or _follows(one, other) or _follows(other, one):
         return True
@@ -41,7 +41,7 @@ def is_linked(one: Member, other: Member) -> bool | None:
 
 
 def is_isolated(member: Member, seen: Observations) -> bool:
-    """Return whether other members report their connections, and none of them has one with this member."""
+    """Return whether a member has no link to any other member. False if no other member sent metrics."""
     others = [one for one in seen.members if one is not member]
     return any(one.metrics for one in others) and not any(is_linked(member, one) for one in others)
 
@@ -88,16 +88,16 @@ def _raises_alarm(full: Member, running: Sequence[Member], majority: int) -> boo
 
 
 def _can_write(running: set[int], neighbours: dict[int, set[int]], leader_id: int, majority: int) -> bool:
-    """Return whether the running voters certainly keep or elect a leader."""
+    """Return whether the running voters are certain to keep their leader or elect a new one."""
 
     def has_majority(member_id: int, among: set[int]) -> bool:
         return 1 + len(neighbours[member_id] & among) >= majority
 
-    if leader_id in running:  # its neighbours have its whole log, so each of them can be elected
+    if leader_id in running:  # the leader's neighbours have its whole log, so any of them can be elected
         candidates = {leader_id} | (neighbours[leader_id] & running)
         if any(has_majority(one, running) for one in candidates):
             return True
-    # Any voter may have the longest log, and then votes for no other. One that cannot win is of no help.
+    # Assume the worst: a voter that cannot win an election may have the longest log and deny all votes.
     while losers := {one for one in running if not has_majority(one, running)}:
         running = running - losers
     return bool(running)

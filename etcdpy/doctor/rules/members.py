@@ -1,4 +1,4 @@
-"""Rules about single members that do not do their part, and about learners."""
+"""Rules about individual members that are down, waiting, cut off or lagging, and about learners."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 _ALL_CHECKS: Final = "the data, volume, flags and version"
 _START: Final = "Read the end of its log, and start it with its data directory."
-# What else can be the matter with a member that neither this machine nor the other members reach.
+# Remedies for a member that neither doctor nor its peers can reach, by the cause of the connection failure.
 _DOWN_REMEDIES: Final = {
     Cause.CLOSED_PORT: _START,
     Cause.WRONG_URL: _START,
@@ -33,12 +33,12 @@ _DOWN_REMEDIES: Final = {
 
 
 def check_members(seen: Observations) -> Iterator[Finding | Unchecked]:
-    """Report each member that does not do its part, or cannot be examined."""
+    """Report each member that is down, waiting, cut off or lagging, or that cannot be examined."""
     refused = refused_members(seen)
     for member in seen.members:
         state, contact = state_of(member, seen), member.contact
         if member.id in refused or state is State.STRAY:
-            continue  # `identity` has the cause and the remedy
+            continue  # the rules in `identity` report this member
         if state is State.WAITING:
             yield _waiting(member, seen)
         elif contact is None:
@@ -81,7 +81,7 @@ def _waiting(member: Member, seen: Observations) -> Finding:
 
 
 def _unstarted(member: Member, seen: Observations) -> Finding:
-    # Without one of these flags it would bootstrap a cluster of its own.
+    # Without one of these flags, the member would bootstrap a cluster of its own.
     start = "Start it with that peer URL, and with --join or --initial-cluster-state=existing."
     if find_quorum(seen).is_confirmed:
         remedy = f"{start} If it is not needed, remove it for good: etcdpyctl member remove {member.id:x}"
@@ -121,7 +121,7 @@ def _unreachable(member: Member, url: str, failure: Failure, seen: Observations)
 
 
 def _is_peer_host(url: str, member: Member) -> bool:
-    """Return whether the other members reach this one by the name in a URL, which shows that it is right."""
+    """Return whether a client URL has the same host as a peer URL, so that the peers can resolve it."""
     try:
         return Url.parse(url).host in {Url.parse(one).host for one in member.peer_urls}
     except BadUrl:
@@ -129,7 +129,7 @@ def _is_peer_host(url: str, member: Member) -> bool:
 
 
 def check_learners(seen: Observations) -> Iterator[Finding]:
-    """Report each learner. Unless it is there for backup, it is meant to be promoted once it catches up."""
+    """Report each learner except a backup learner: learners should be promoted once they catch up."""
     for member in seen.members:
         if not member.is_learner or is_backup_learner(member, seen):
             continue
@@ -148,7 +148,7 @@ def check_learners(seen: Observations) -> Iterator[Finding]:
 
 
 def _can_vote(learner: Member, seen: Observations) -> bool:
-    """Return whether a learner has a connection, and room for the data."""
+    """Return whether a learner is connected and has enough space for the data."""
     size = max(one.status.dbSize for one in seen.members if one.status)
     return not (is_isolated(learner, seen) or has_full_volume(learner) or 0 < quota_bytes(learner) <= size)
 

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 
 
 def check_links(seen: Observations) -> Iterator[Finding | Unchecked]:
-    """Report members that nobody can dial, and other missing connections between members that respond."""
-    # The others have a finding of their own, and some of them must not be connected again.
+    """Report members that no peer can dial, and other broken links between responding members."""
+    # Isolated, rejected and stray members have their own findings, and reconnecting them can be harmful.
     refused = refused_members(seen)
     connected = [
         one
@@ -62,7 +62,7 @@ def _wrong_peer_url(member: Member) -> Finding:
 
 
 def _other_advertised_urls(member: Member) -> str:
-    """Return the peer URLs in the member's flag, if they differ and are not just the default."""
+    """Return `--initial-advertise-peer-urls` if it differs from both the registered URLs and the default."""
     assert member.metrics is not None
     try:
         urls = parse_urls(member.metrics.flags.get("initial-advertise-peer-urls", "").split(","))

@@ -1,4 +1,4 @@
-"""The rule about clients that a member slows down. Only etcdpy reports them."""
+"""The rule about clients that a member throttles. Only etcdpy reports such clients."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _REMEDY: Final = (
 
 
 def check_slowed_clients(seen: Observations) -> Iterator[Finding]:
-    """Report the clients whose calls wait for their turn."""
+    """Report the clients whose requests are delayed by backpressure."""
     for member in seen.members:
         if member.contact is None or member.metrics is None or not member.metrics.slowed_clients:
             continue

@@ -15,38 +15,39 @@ from etcdpy.doctor.rules.volumes import has_full_volume, quota_bytes
 if TYPE_CHECKING:
     from etcdpy.doctor.observations import Contact, Member, Observations
 
-# Without metrics, a member counts as down after these. After other causes, something has responded.
+# Failures that mark a member as down if no metrics are available. Other causes imply that a server responded.
 _MAYBE_DOWN: Final = (Cause.UNKNOWN_NAME, Cause.CLOSED_PORT, Cause.NO_ROUTE, Cause.WRONG_URL)
-# A member that is this many entries behind has to catch up within this time.
+# A member lags if it is more than LAG_ENTRIES behind and does not catch up within LAG_S.
 LAG_ENTRIES: Final = 1000
 LAG_S: Final = 1.0
 
 
 class State(Enum):
-    """What a member does for the cluster."""
+    """The state of a member, as far as doctor can determine it."""
 
     WORKS = auto()
     LAGS = auto()
     UNREACHABLE = auto()
-    """It runs, but cannot be examined from here."""
+    """The member runs, but cannot be examined from this machine."""
     CUT_OFF = auto()
-    """It responds, but takes no part in a quorum."""
+    """The member responds to clients, but is not part of a quorum."""
     WAITING = auto()
-    """Its process runs, but serves no clients: it waits to join, or for a quorum."""
+    """The process runs but serves no clients, because it is waiting to join or for a quorum."""
     STRAY = auto()
-    """It runs in another cluster, or under another leader."""
+    """The member runs in a different cluster, or under a different leader."""
     DOWN = auto()
     UNSTARTED = auto()
 
 
 @dataclass(frozen=True, slots=True)
 class Quorum:
-    """The voting members.
+    """The state of the voting members.
 
     Attributes:
-        is_confirmed: whether a majority has confirmed a read; None if no member was able to try.
-        spare: how many more work than a majority, negative if some are missing; None without their list.
-        survives: how many more may fail, whichever they are; None if that is unknown or nothing is written.
+        is_confirmed: whether a linearizable read succeeded; None if no member could attempt one.
+        spare: working voters minus the majority, so negative without a quorum; None without a member list.
+        survives: how many more voters may fail, in any combination; None if unknown or if writes already
+            fail.
     """
 
     is_confirmed: bool | None
@@ -58,12 +59,12 @@ class Quorum:
 
 
 def find_quorum(seen: Observations) -> Quorum:
-    """Count the voters that work, and find the leader."""
+    """Count the working voters, find the leader, and compute how many more voters may fail."""
     is_confirmed = _is_confirmed(seen)
     voters = [member for member in seen.members if not member.is_learner]
     working = sum(state_of(one, seen) in (State.WORKS, State.LAGS, State.UNREACHABLE) for one in voters)
     majority = len(voters) // 2 + 1
-    if is_confirmed:  # also if some of them are hidden from here
+    if is_confirmed:  # a successful read proves a majority, even if doctor cannot reach all of it
         working = max(working, majority)
     own = [one for one in seen.members if state_of(one, seen) is not State.STRAY]
     statuses = [one.status for one in own if one.status is not None and one.status.leader]
@@ -94,15 +95,16 @@ def _can_stand_in(member: Member, leader_id: int, seen: Observations) -> bool:
     if has_full_volume(member) or state not in (State.WORKS, State.LAGS, State.UNREACHABLE, State.CUT_OFF):
         return False
     if state is State.CUT_OFF or (member.contact is not None and member.contact.read_s == math.inf):
-        # Unless a missing connection to the leader explains it, it would fail under the next one too.
+        # Unless a broken link to the leader explains the failed read, it would fail under a new leader too.
         return any(one.id == leader_id and is_linked(member, one) is False for one in seen.members)
     return True
 
 
 def find_sides(seen: Observations) -> list[list[Contact]]:
-    """Group the contacts that accept writes by leader and term. The side of `members` is first.
+    """Group the contacts that accept writes by leader and term. The group that lists `seen.members` is first.
 
-    One whose leader has changed meanwhile counts only if the list of another side proves the split.
+    A contact whose leader changed during the examination counts only if another group's member list omits it,
+    which proves a split.
     """
     contacts = own_contacts(seen)
     confirmed = [one for one in contacts if one.is_confirmed]
@@ -120,7 +122,7 @@ def find_sides(seen: Observations) -> list[list[Contact]]:
 
 
 def _has_left(contact: Contact, confirmed: list[Contact]) -> bool:
-    """Return whether a member leads as the only voter, which needs no confirmation, beside another quorum."""
+    """Return whether a member leads as the only voter in its own list, while other members have a quorum."""
     own_id, voters = contact.member_id, [one.ID for one in contact.listed if not one.isLearner]
     leads_alone = voters == [own_id] and contact.view.leader_id == own_id
     return leads_alone and any(_omits(contact, one) and one.view.leader_id != own_id for one in confirmed)
@@ -131,14 +133,14 @@ def _omits(contact: Contact, other: Contact) -> bool:
 
 
 def own_contacts(seen: Observations) -> list[Contact]:
-    """Return the contacts, given or found, that have sent a status with the id of the examined cluster."""
+    """Return the given and discovered contacts whose status has the id of the examined cluster."""
     contacts = (*(member.contact for member in seen.members if member.contact), *seen.endpoints)
     own = [one for one in contacts if one.status and seen.cluster_id in (0, one.status.header.cluster_id)]
     return list({(one.url, one.member_id): one for one in own}.values())
 
 
 def other_cluster_of(member: Member, seen: Observations) -> int:
-    """Return the cluster that runs at the URLs of a member that is not connected to this one, or 0."""
+    """Return the id of a different cluster that responds at a disconnected member's URLs, or 0."""
     if _is_dialled(member, seen):
         return 0
     at_peer_url = member.peer_answer.cluster_id if member.peer_answer else 0
@@ -152,13 +154,13 @@ def _is_confirmed(seen: Observations) -> bool | None:
     reads = [contact.read_s for contact in contacts if contact.read_s is not None]
     if reads:
         return min(reads) < math.inf
-    # A login needs a quorum. Without one, there is no status, and without metrics not even a member's id.
+    # Without a quorum the login fails, so there is no status. Without metrics, the members are unknown too.
     leaders = [one.has_leader for one in contacts or seen.endpoints if one.has_leader is not None]
     return False if leaders and not any(leaders) else None
 
 
 def state_of(member: Member, seen: Observations) -> State:
-    """Return the state of a member. Without a quorum, each one that responds counts as working."""
+    """Return the state of a member. Without a quorum, every member that responds counts as working."""
     contact = member.contact
     if other_cluster_of(member, seen) or any(contact in side for side in find_sides(seen)[1:]):
         return State.STRAY
@@ -181,7 +183,7 @@ def state_of(member: Member, seen: Observations) -> State:
 
 
 def _state_without_connection(member: Member, cause: Cause, seen: Observations) -> State:
-    """Tell from its peer port and from the other members what a member does that cannot be reached."""
+    """Infer the state of an unreachable member from its peer port and from its peers' metrics."""
     absent = State.WAITING if member.peer_answer else State.DOWN
     if cause is Cause.NO_RESPONSE:  # the connections of a frozen member stay open for some time
         return absent
@@ -198,5 +200,5 @@ def _is_dialled(member: Member, seen: Observations) -> bool:
 
 
 def entries_behind(member: Member, seen: Observations) -> int:
-    """Return how many entries a member lacks at the end of those that were committed at the beginning."""
+    """Return how many entries were committed before the examination but are not applied by a member."""
     return 0 if member.status is None else max(seen.committed_before - member.status.raftAppliedIndex, 0)

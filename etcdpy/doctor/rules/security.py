@@ -1,4 +1,4 @@
-"""Rules about certificates that expire, and ports that everybody in the network can use."""
+"""Rules about expiring certificates, and about ports that are open to the network without authentication."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ if TYPE_CHECKING:
 
     from etcdpy.doctor.observations import Certificate, Member, Observations
 
-# cert-manager renews its usual certificates 30 days before their end.
+# By default, cert-manager renews certificates 30 days before they expire.
 RENEWAL_S: Final = 28 * DAY_S
 _TRUE: Final = ("1", "t", "true")
 
 
 def check_certificates(seen: Observations) -> Iterator[Finding | Unchecked]:
-    """Report each certificate that expires soon, once, with all places that use it."""
+    """Report each certificate that expires soon, in one finding that lists all places that use it."""
     uses: dict[Certificate, list[tuple[str, int]]] = {}
     for certificate in seen.client_certificates:
         uses.setdefault(certificate, []).append(("this client", 0))
@@ -49,7 +49,7 @@ def check_certificates(seen: Observations) -> Iterator[Finding | Unchecked]:
 
 
 def check_client_ports(seen: Observations) -> Iterator[Finding | Unchecked]:
-    """Report client URLs beyond loopback that need neither a login nor a certificate."""
+    """Report non-loopback client URLs that require neither a login nor a certificate."""
     if seen.is_auth_enabled:
         return
     for member in seen.members:
@@ -73,7 +73,7 @@ def check_client_ports(seen: Observations) -> Iterator[Finding | Unchecked]:
 
 
 def check_peer_ports(seen: Observations) -> Iterator[Finding]:
-    """Report peer URLs beyond loopback that need no certificate. Logins do not protect this port."""
+    """Report non-loopback peer URLs that require no certificate. Logins do not protect the peer port."""
     for member in seen.members:
         if member.contact is None:
             continue
@@ -93,14 +93,14 @@ def check_peer_ports(seen: Observations) -> Iterator[Finding]:
 
 
 def _network_urls(member: Member, flag: str, otherwise: Iterable[str]) -> list[Url]:
-    """Return the URLs beyond this machine among those in a flag, or among others if the flag is unknown."""
+    """Return the non-local URLs in a member's flag, or in `otherwise` if the flag is unknown."""
     listening = member.metrics.flags.get(flag) if member.metrics else None
     urls = []
     for text in listening.split(",") if listening else otherwise:
         try:
             urls.append(Url.parse(text))
         except BadUrl:
-            continue  # nothing listens at it
+            continue  # nothing can listen at an invalid URL
     return [url for url in urls if not url.is_local]
 
 

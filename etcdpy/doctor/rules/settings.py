@@ -23,7 +23,7 @@ _BOOLEANS: Final = {"1": "true", "t": "true", "0": "false", "f": "false"}
 
 
 def check_flags(seen: Observations) -> Iterator[Finding | Unchecked]:
-    """Report each flag that has different values. A flag that a member does not report is not guessed."""
+    """Report each flag whose value differs between members. Unreported values are not guessed."""
     members = [one for one in seen.members if one.status and not is_backup_learner(one, seen)]
     if len(members) < 2:
         return
@@ -50,7 +50,7 @@ def check_flags(seen: Observations) -> Iterator[Finding | Unchecked]:
 
 
 def _shared_flags(member: Member) -> dict[str, str]:
-    """Return the known values, with one spelling for each meaning."""
+    """Return the member's reported values of the shared flags, normalised for comparison."""
     known = member.metrics.flags if member.metrics else {}
     flags = {name: known[name].lower() for name in SHARED_FLAGS if name in known}
     for name in flags.keys() & {"pre-vote", "strict-reconfig-check"}:
@@ -63,7 +63,7 @@ def _shared_flags(member: Member) -> dict[str, str]:
 
 
 def _retention(text: str) -> str:
-    """Write whole hours as a number, which means hours unless the mode is `revision`."""
+    """Normalise a retention. Whole hours become a bare number, which means hours in periodic mode."""
     with suppress(ValueError):
         seconds = parse_duration(text)
         return duration_text(seconds) if seconds % 3600 else f"{seconds / 3600:.0f}"

@@ -11,29 +11,29 @@ if TYPE_CHECKING:
 
     from etcdpy.doctor.observations import Durations, Member, Metrics, Observations
 
-# A disk is slow if half of its operations exceed the first limit, or one in a hundred the second. These are
-# bounds of etcd's histograms. A few slow operations happen on every disk.
+# A disk is slow if 50 % of its operations exceed the first limit, or 1 % exceed the second. The limits are
+# bucket bounds of etcd's histograms. Minimum counts apply because every disk has a few slow operations.
 LOG_SYNC_LIMITS_S: Final = (0.016, 0.128)
 COMMIT_LIMITS_S: Final = (0.128, 0.512)
 SLOW_SHARES: Final = (0.5, 0.01)
 SLOW_OPERATIONS_MIN: Final = (10, 5)
 ELECTION_TIMEOUT_DEFAULT_MS: Final = 1000
-# etcd's advice for the election timeout.
+# etcd recommends an election timeout of at least this many round trips.
 ROUND_TRIPS_PER_ELECTION: Final = 10
-# The first one includes the handshakes of a new connection.
+# Minimum number of samples, because the first round trip includes the connection's handshakes.
 ROUND_TRIPS_MIN: Final = 2
-# etcd reports a moving average of round trips that begins at zero.
+# etcd reports round trips as a moving average that starts at zero, and needs this long to settle.
 ETCD_WARM_UP_S: Final = 120
 ELECTIONS_PER_DAY_MAX: Final = 3
 DAY_S: Final = 86_400
-# etcd logs a warning from this difference between members on.
+# etcd logs a warning when the clocks of two members differ by more than this.
 DRIFT_S_MAX: Final = 1.0
-# The clock of the examining machine matters less.
+# The limit for doctor's own machine is higher, because its clock does not affect the cluster.
 OWN_DRIFT_S_MAX: Final = 10.0
 
 
 def check_metrics(seen: Observations) -> Iterator[Unchecked]:
-    """Name the members that respond without metrics."""
+    """List the checks that were skipped for members that respond but provide no metrics."""
     for member in seen.members:
         if member.contact is not None and member.contact.metrics_problem:
             checks = "disk, round trips, volume, flags, elections, history and clock"
@@ -41,7 +41,7 @@ def check_metrics(seen: Observations) -> Iterator[Unchecked]:
 
 
 def check_disks(seen: Observations) -> Iterator[Finding]:
-    """Report slow syncs of the log, or else slow commits of the database."""
+    """Report slow WAL fsyncs, or otherwise slow backend commits."""
     for member in seen.members:
         if (metrics := member.metrics) is None:
             continue
@@ -62,7 +62,7 @@ def _slowness(durations: Durations, limits_s: tuple[float, float], name: str) ->
 
 
 def check_round_trips(seen: Observations) -> Iterator[Finding | Unchecked]:
-    """Report for each member its slowest peer, if that is too slow for the election timeout."""
+    """Report each member's slowest peer if the round trip is too long for the election timeout."""
     for member in seen.members:
         if (metrics := member.metrics) is None:
             continue
@@ -94,11 +94,11 @@ def _is_warming_up(metrics: Metrics, now: float) -> bool:
 
 
 def check_elections(seen: Observations) -> Iterator[Finding]:
-    """Report the member that has seen the most changes of the leader, if they were frequent."""
+    """Report frequent leader changes, naming the member that has seen the most."""
     frequent = []
     for member in seen.members:
         if (metrics := member.metrics) is not None:
-            changes = metrics.leader_changes - 1  # the first leader is no change
+            changes = metrics.leader_changes - 1  # the first election is not a change
             running_s = seen.now - (metrics.started_at or seen.now)
             if changes > ELECTIONS_PER_DAY_MAX * max(running_s / DAY_S, 1):
                 frequent.append((changes, member.label, running_s))
@@ -115,7 +115,7 @@ def check_elections(seen: Observations) -> Iterator[Finding]:
 
 
 def check_clocks(seen: Observations) -> Iterator[Finding | Unchecked]:
-    """Report the two members whose clocks differ most, or else a difference to this machine."""
+    """Report clock drift between members, or otherwise between the members and this machine."""
     clocks: list[tuple[float, float, Member]] = []
     for member in seen.members:
         if member.contact is not None and (clock := member.contact.clock) is not None:

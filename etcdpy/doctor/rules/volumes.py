@@ -1,4 +1,4 @@
-"""The rule about free space on the members' volumes. Only etcdpy reports it."""
+"""The rule about free space on the members' volumes. Only etcdpy members report their free space."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from etcdpy.doctor.observations import Member, Observations, Volume
 
-# A volume is full if a request of this size, the default limit, no longer fits.
+# A volume counts as full if a request of this size, the default maximum, no longer fits.
 REQUEST_BYTES: Final = 3 << 19
 _CONTENTS: Final = {"data": "database", "wal": "log"}
 _REMEDY: Final = (
@@ -36,7 +36,7 @@ def has_full_volume(member: Member) -> bool:
 
 
 def can_replace_full_member(member: Member) -> bool:
-    """Return whether a peer with a full volume counts on this member for the quorum."""
+    """Return whether a member has enough space that a peer with a full volume relies on it for the quorum."""
     return _writable_bytes(member) >= PEER_BYTES_MIN
 
 
