@@ -57,7 +57,7 @@ _EXPLANATIONS: Final = {
     ),
     Cause.NOT_ETCD: (
         "the server does not speak etcd's gRPC protocol",
-        "Use the port in the member's --listen-client-urls. A proxy in between has to pass HTTP/2 on. "
+        "Use the port in the member's --listen-client-urls. Any proxy in between must support HTTP/2. "
         "Docker closes the connection while the member in the container waits to join or for a quorum.",
     ),
     Cause.SERVER_NEEDS_TLS: (

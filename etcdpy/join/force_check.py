@@ -66,7 +66,7 @@ async def check_force(config: Config, log: Logger, tls: PeerTls | None, stored: 
         f"--force-new-cluster is still set from an earlier start, and member {voter.id:x} "
         f"({','.join(voter.peer_urls)}) runs with the data of this cluster, or cannot be asked because of a "
         "certificate. Forcing again would remove it and discard its newer writes. Remove the flag and start "
-        "again. To force all the same, delete "
+        "again. To force anyway, delete "
         f"{layout(config).wal_dir / FORCED_NAME}"
     )
 

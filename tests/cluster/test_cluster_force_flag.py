@@ -48,7 +48,7 @@ def forced_and_grown(cluster, kind):
 
 def check_is_refused(member):
     assert member.process.wait(60) == 1
-    assert "Remove the flag and start again. To force all the same, delete" in member.log_tail(1)
+    assert "Remove the flag and start again. To force anyway, delete" in member.log_tail(1)
 
 
 def test_a_leftover_flag_is_reported_and_refused(candidate, tmp_path):

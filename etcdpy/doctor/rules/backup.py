@@ -70,7 +70,7 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
             Level.WARNING,
             "backup-stopped",
             f"New changes are not archived, because they do not reach {_labels(archivers)}.",
-            "Bring the member back. The archive then continues, after a long absence behind a gap.",
+            "Bring the member back. The archive then continues, with a gap if the outage was long.",
             tuple(member.id for member in archivers),
         )
     for member in seen.members:
@@ -128,7 +128,7 @@ def _check_files(seen: Observations) -> Iterator[Finding]:
             "backup-damaged",
             f"A file of the backup is missing or damaged (found by {_labels(damaged)}), so the newest state "
             "may not be restorable.",
-            "The members make a new base. If this stays, remove the cause in the log line `backup failed`, "
+            "The members upload a new base. If this persists, fix the error in the log line `backup failed`, "
             "and save a snapshot meanwhile. Delete nothing from the archive.",
             tuple(member.id for member in damaged),
         )

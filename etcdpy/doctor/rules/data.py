@@ -46,7 +46,7 @@ def check_alarms(seen: Observations) -> Iterator[Finding]:
             text = f"{label} has run out of space (alarm NOSPACE). The cluster refuses to write."
             remedy = "Free space as `etcdpyctl usage` advises, then: etcdpyctl alarm disarm"
         else:
-            text = f"{label} has other data than the rest (alarm CORRUPT). The cluster refuses to write."
+            text = f"{label} has different data from the rest (alarm CORRUPT). The cluster refuses to write."
             remedy = f"{_REPLACE} Only when `doctor --hash` finds no difference: etcdpyctl alarm disarm"
         yield Finding(Level.FAILING, f"alarm-{kind.lower()}", text, remedy, (member_id,))
 
@@ -122,8 +122,8 @@ def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
         size, free = member.status.dbSize, member.status.dbSize - member.status.dbSizeInUse
         text = f"{human_bytes(free)} of the {human_bytes(size)} of {member.label} are free pages."
         remedy = (
-            "The volume needs room for a copy, and etcd serves nothing meanwhile. Defragment one member at a "
-            f"time: etcdpyctl {LONG_TIMEOUT} defrag"
+            "The volume needs space for a copy, and etcd serves nothing meanwhile. Defragment one member "
+            f"at a time: etcdpyctl {LONG_TIMEOUT} defrag"
         )
         if member.is_learner:
             remedy = "Learners refuse `defrag`. Stop it, and run `etcdpyutl defrag` on its data directory."

@@ -99,7 +99,7 @@ def check_leaders(seen: Observations) -> Iterator[Finding | Unchecked]:
                 "different-members",
                 f"The member lists differ: {' against '.join(_names(part, seen) for part in parts)}.",
                 "Save a snapshot, and compare `member list` at each member. Add and remove nothing until you "
-                "know which list is right. Then replace the members with the other one, one at a time.",
+                "know which list is right. Then replace the members that have the wrong list, one at a time.",
                 tuple(one.member_id for part in parts[1:] for one in part),
             )
     if not all(contact.is_steady for contact in own_contacts(seen)):

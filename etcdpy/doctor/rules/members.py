@@ -53,7 +53,7 @@ def check_members(seen: Observations) -> Iterator[Finding | Unchecked]:
             yield _warning(member, "cut-off-member", text, remedy)
         elif state is State.LAGS:
             behind = entries_behind(member, seen) or seen.committed_before - contact.applied_before
-            remedy = "Wait if it has just started. Otherwise check its disk, processor and network."
+            remedy = "Wait if it has just started. Otherwise check its disk, CPU and network."
             yield _warning(member, "lagging-member", f"is {behind:,} entries behind.", remedy)
         elif state is State.UNREACHABLE:
             remedy = "Pass its URL in --endpoints, and a user with the role root."

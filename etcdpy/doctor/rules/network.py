@@ -54,7 +54,7 @@ def _wrong_peer_url(member: Member) -> Finding:
     text += " It cannot receive a snapshot, and as the leader it gets no lease renewals from the others."
     remedy = f"If that URL is right, check {PEER_NETWORK}. "
     if advertised := _other_advertised_urls(member):
-        remedy += "If its --initial-advertise-peer-urls is right, which counts only at the first start"
+        remedy += "If its --initial-advertise-peer-urls is right (it applies only at the first start)"
         remedy += f": etcdpyctl member update {member.id:x} --peer-urls={shlex.quote(advertised)}"
     else:
         remedy += f"Otherwise set the right one with `member update {member.id:x} --peer-urls=URL`."

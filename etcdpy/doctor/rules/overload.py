@@ -14,8 +14,8 @@ if TYPE_CHECKING:
     from etcdpy.proto.overload_pb2 import SlowedClient
 
 _REMEDY: Final = (
-    "The calls wait and are not refused, and other clients pass them. If that is too slow, let the client "
-    "send fewer at a time, list in pages, or use other members too."
+    "Its requests are delayed, not rejected, and other clients go first. If that is too slow, make it "
+    "send fewer requests at a time, paginate its lists, or use other members too."
 )
 
 

@@ -62,7 +62,7 @@ def check_client_ports(seen: Observations) -> Iterator[Finding | Unchecked]:
             yield Finding(
                 Level.WARNING,
                 "open-client-port",
-                f"Everybody who reaches {member.label} at {open_urls[0]} can read and change all keys.",
+                f"Anyone who can reach {member.label} at {open_urls[0]} can read and change all keys.",
                 "Add the user root and run `etcdpyctl auth enable`, or use https with --client-cert-auth. If "
                 "all clients are local, listen on 127.0.0.1. Give the clients their logins or certificates "
                 "first, or they are locked out.",
@@ -85,7 +85,7 @@ def check_peer_ports(seen: Observations) -> Iterator[Finding]:
             yield Finding(
                 Level.WARNING,
                 "open-peer-port",
-                f"Everybody who reaches {member.label} at {open_urls[0]} can act as a member.",
+                f"Anyone who can reach {member.label} at {open_urls[0]} can act as a member.",
                 "Use https peer URLs with --peer-client-cert-auth and --peer-trusted-ca-file. Change one "
                 "member at a time, and its URL with `member update`.",
                 (member.id,),

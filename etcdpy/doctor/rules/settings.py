@@ -38,12 +38,12 @@ def check_flags(seen: Observations) -> Iterator[Finding | Unchecked]:
         if len(by_value) > 1:
             groups = sorted(by_value.items(), key=lambda pair: -len(pair[1]))
             shown = "; ".join(f"{value} on {', '.join(one.label for one in same)}" for value, same in groups)
-            effect = " The smallest quota stops the writes of all." if name == _QUOTA else ""
+            effect = " Reaching the smallest quota stops all writes." if name == _QUOTA else ""
             yield Finding(
                 Level.WARNING,
                 "different-flags",
                 f"--{name} is {shown}.{effect}",
-                "Give all members the same value; of quotas, take the largest. Restart one member at a time, "
+                "Give all members the same value; for quotas, use the largest. Restart one member at a time, "
                 "and only while doctor says that one more may fail.",
                 tuple(member.id for _, same in groups[1:] for member in same),
             )

@@ -109,8 +109,8 @@ def check_elections(seen: Observations) -> Iterator[Finding]:
             Level.WARNING,
             "frequent-elections",
             f"The leader has changed {changes} times since {label} started{since}.",
-            "Unless you moved it, look for restarts, a slow disk, lost packets or a lack of processor time. "
-            "A longer --election-timeout tolerates more.",
+            "Unless you moved it, look for restarts, a slow disk, lost packets or a lack of CPU time. "
+            "A longer --election-timeout tolerates longer delays.",
         )
 
 

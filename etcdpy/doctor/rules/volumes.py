@@ -19,7 +19,7 @@ REQUEST_BYTES: Final = 3 << 19
 _CONTENTS: Final = {"data": "database", "wal": "log"}
 _REMEDY: Final = (
     "Enlarge the volume, or remove other files from it. Never delete files in the data directory. A "
-    "compaction and a defragmentation shrink the database, but the latter needs room for a copy."
+    "compaction and a defragmentation shrink the database, but the latter needs space for a copy."
 )
 
 
