@@ -4,7 +4,7 @@
 #
 #   sh deploy/compose/update.sh [MEMBER...]
 #
-# It stops before a member unless all others are healthy. Name a member that is down to update it first.
+# It updates a member only while all others are healthy. To update a member that is down, name it.
 set -eu
 
 fail() {
@@ -18,7 +18,7 @@ inspect() {
     [ -z "$container" ] || docker inspect --format "$2" "$container"
 }
 
-# Docker calls a container healthy until three checks have failed, so the last check counts too.
+# Docker reports a container as healthy until three checks have failed, so also require that the last check passed.
 wait_until_healthy() {
     for _ in 1 2 3 4 5 6 7 8 9 10; do
         state=$(inspect "$1" '{{.State.Status}} {{with .State.Health}}{{.Status}} {{.FailingStreak}}{{end}}')
@@ -32,7 +32,7 @@ wait_until_healthy() {
 }
 
 config=$(docker compose config)
-export PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET= # Compose has given its warning once
+export PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET= # Compose has already printed its warning
 members=$(printf '%s\n' "$config" | sed -n 's/^ *ETCD_NAME: //p')
 [ -n "$members" ] || fail "no service has ETCD_NAME"
 

@@ -13,7 +13,7 @@ spec:
   - name: client
     port: 2379
 ---
-# Gives each member the name that the others use. They need it before the member is ready.
+# Gives each member a DNS name, which its peers must be able to resolve before the member is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -32,7 +32,7 @@ spec:
   - name: metrics
     port: 2381
 ---
-# Nodes are drained one after the other, so that a quorum remains.
+# Allows only one eviction at a time, so that draining nodes keeps the quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -53,11 +53,11 @@ spec:
   serviceName: etcd
   # Keep this equal to the number of members: applying a lower number stops pods that still vote.
   replicas: 3
-  # A new cluster is ready only when two members run.
+  # The pods must start together: a new cluster has no ready pod until it has a quorum.
   podManagementPolicy: Parallel
-  # A restarted pod has a new address. Where DNS responses are cached for 30 seconds, the other members cannot reach it
-  # before, and there would be no quorum if the next one stopped. Kubernetes before 1.34 ignores this with `Parallel`,
-  # and no version waits for a pod that is down: docs/operate/upgrade.md has a rollout that is safe in both cases.
+  # A restarted pod has a new address, which its peers may not resolve for 30 s because of DNS caching. Stopping the
+  # next pod sooner would lose the quorum. Kubernetes before 1.34 ignores this setting with `Parallel`, and no version
+  # waits for a pod that is down; docs/operate/upgrade.md has a rollout that is safe in both cases.
   minReadySeconds: 30
   selector:
     matchLabels:
@@ -68,7 +68,7 @@ spec:
         app: etcd
     spec:
       automountServiceAccountToken: false
-      # Kubernetes' variables for services would start with ETCD_, like those of the settings.
+      # Kubernetes' service variables would start with ETCD_, and be mistaken for settings.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -89,9 +89,9 @@ spec:
       - name: etcd
         image: etcdpy
         imagePullPolicy: IfNotPresent
-        # Only the first three pods add and replace themselves, because scaling down removes no member. One that was
-        # announced with `etcdctl member add` has to join with the URLs of all members. The file `force-new-cluster`
-        # is for docs/operate/recover.md; with `force-new-cluster.once` the member knows that the flag will not stay.
+        # Only the first three pods add and replace themselves, because scaling down removes no member. A pod that was
+        # added with `etcdctl member add` must start with the URLs of all members. The file `force-new-cluster` is the
+        # marker of docs/operate/recover.md; `force-new-cluster.once` shows the member that the flag is temporary.
         command:
         - sh
         - -euc
@@ -140,8 +140,7 @@ spec:
         # Leads to any pod that is ready, also to a survivor beyond the first three.
         - name: ETCD_JOIN_OPTIONAL_URLS
           value: https://etcd-client.etcd.svc:2379
-        # With authentication, a member needs the password of root to replace itself. It has it only if you create
-        # this Secret.
+        # With authentication, a member needs the root password to replace itself. Create this Secret to provide it.
         - name: ETCD_JOIN_PASSWORD
           valueFrom:
             secretKeyRef:
@@ -174,13 +173,13 @@ spec:
           value: /etc/etcd/ca.crt
         - name: ETCD_PEER_CLIENT_CERT_AUTH
           value: "true"
-        # Clients have certificates of the same authority, so the peer port accepts only the members' common name. The
+        # Client certificates come from the same CA, so the peer port accepts only the members' common name. The
         # alternative is a reverse DNS lookup for each connection.
         - name: ETCD_PEER_CERT_ALLOWED_CN
           value: etcd-member
         - name: ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION
           value: "true"
-        # For `kubectl exec etcd-0 -- etcdctl ...`, and for the start above.
+        # For `kubectl exec etcd-0 -- etcdctl ...`, and for the start script above.
         - name: ETCDCTL_ENDPOINTS
           value: https://etcd-client.etcd.svc:2379
         - name: ETCDCTL_CACERT

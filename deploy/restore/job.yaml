@@ -1,7 +1,7 @@
 # Restores the member etcd-0 of ../kubernetes/etcd.yaml from its continuous backup. The other pods then join it.
 # docs/operate/drills.md has the steps; the StatefulSet must be scaled to 0.
 #
-# The claim is the one that the StatefulSet creates. It is listed here for the case that it is lost.
+# The claim is the one that the StatefulSet creates. It is repeated here in case it was lost.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -57,5 +57,5 @@ PAGES: Final = {
 
 def page_of(code: str) -> str:
     """Return the manual page that explains a finding, or a general page if the finding has none."""
-    usual = "backup.md" if code.startswith("backup-") else "doctor.md#if-there-is-one"
+    usual = "backup.md" if code.startswith("backup-") else "doctor.md#findings"
     return f"docs/operate/{PAGES.get(code, usual)}"
