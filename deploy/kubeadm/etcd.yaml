@@ -1,7 +1,7 @@
 # The static pod that `kubeadm init` writes to /etc/kubernetes/manifests/etcd.yaml (Kubernetes 1.34), with etcdpy's image.
 #
 # Only for control planes that are set up by hand: kubeadm writes it by itself, see README.md. Replace node1 and
-# 192.0.2.11 by the name and the address of the node.
+# 192.0.2.11 with the node's name and address.
 apiVersion: v1
 kind: Pod
 metadata:

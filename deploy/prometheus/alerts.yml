@@ -1,5 +1,5 @@
 # Alerts for clusters of etcdpy, of etcd, or of both. `promtool test rules alerts_test.yml` tests them.
-# Each runbook_url is a path in etcdpy's repository: put the address of your copy before it.
+# Each runbook_url is a path in etcdpy's repository: prefix it with the URL of your copy.
 groups:
 - name: etcd
   rules:
@@ -227,7 +227,7 @@ groups:
         {{ $labels.instance }} has opened {{ $value | humanizePercentage }} of its file descriptors.
         New connections are refused when none is left.
 
-  # Members have no metric for the end of their certificates. This one is cert-manager's.
+  # Members do not export the expiry of their certificates, so this alert uses cert-manager's metric.
   - alert: EtcdCertificateExpires
     expr: certmanager_certificate_expiration_timestamp_seconds{name=~"etcd.*"} - time() < 7 * 86400
     for: 1h
