@@ -31,12 +31,12 @@ LIMITS = {
             "test_callbacks_that_raise_or_block_disturb_nothing",
             "test_async_callback_that_raises_disturbs_nothing",
         ],
-        "keeps streams open when the member restarts": [
+        "shares upstream watch streams between clients, and never renews their tokens": [
             "test_watches_and_leases_continue_after_their_token_is_lost",
             "test_async_calls_and_streams_continue_after_their_token_is_lost",
             "test_view_outlives_its_token_and_its_permission",
-            "test_list_does_not_mix_two_histories",
         ],
+        "keeps streams open when the member stops": ["test_list_does_not_mix_two_histories"],
         "drops status codes": ["test_error_has_code_and_text"],
         "lists itself as the only member": ["test_learner_is_added_updated_and_removed"],
     },
