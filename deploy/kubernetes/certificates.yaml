@@ -26,7 +26,7 @@ spec:
     name: self-signed
   isCA: true
   commonName: etcd-ca
-  # Members read the certificate of the authority only when they start.
+  # Rotating the CA takes several steps (docs/operate/tls.md).
   duration: 87600h
   privateKey:
     algorithm: ECDSA
