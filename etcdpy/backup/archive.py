@@ -233,7 +233,7 @@ class Archive:
         for file in manifest.files:
             found = names.BASE_FILE.fullmatch(file.name)
             if found is None or int(found[1]) != index:
-                raise DamagedError(name, f"is invalid: {file.name!r} is no file of this base")
+                raise DamagedError(name, f"is invalid: {file.name!r} is not a file of this base")
         return manifest
 
     def check_base(self, manifest: BaseManifest) -> None:
@@ -425,7 +425,7 @@ def _decode_header(name: str, line: bytes) -> SegmentHeader:
     header = decode_document(SegmentHeader, name, line)
     _check_name(name, header.name)
     if not header.marks or not header.first_index <= header.marks[-1].index == header.last_index:
-        raise DamagedError(name, "is invalid: its marks do not fit its indexes")
+        raise DamagedError(name, "is invalid: its marks do not match its indexes")
     if max(header.size, header.entries_bytes) > SEGMENT_BYTES_MAX:
         raise DamagedError(name, f"is invalid: it declares more than {SEGMENT_BYTES_MAX} bytes")
     return header
@@ -465,7 +465,7 @@ def _decode_entries(content: bytes, header: SegmentHeader) -> list[Entry]:
         end = start + length
         entries.append(Entry(term, index, _TYPES[kind], content[start:end]))
     if end != len(content):
-        raise ValueError("its entries do not fit its header")
+        raise ValueError("its entries do not match its header")
     return entries
 
 

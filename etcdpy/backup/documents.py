@@ -34,7 +34,7 @@ def decode_document(kind: type[Document], name: str, data: bytes) -> Document:
         checksum, number = fields.pop("checksum"), fields["format"]
         is_intact, is_newer = checksum == _checksum(fields), number > FORMAT
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-        problem = "is truncated, damaged or no file of an archive" if data else "is empty"
+        problem = "is truncated, damaged or not an archive file" if data else "is empty"
         raise DamagedError(name, problem) from None
     newer = f"has format {number}, and this release reads format {FORMAT}"
     if not is_intact:

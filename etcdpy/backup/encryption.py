@@ -131,7 +131,9 @@ def _parse_recipient(text: str, number: int) -> Any:
         return _pyrage().x25519.Recipient.from_str(text)
     except _pyrage().RecipientError:
         problem = (
-            "has a wrong, missing or extra character" if text.startswith("age1") else "is no public age key"
+            "has a wrong, missing or extra character"
+            if text.startswith("age1")
+            else "is not a public age key"
         )
         raise SettingError(
             f"backup recipient {number} {problem}: expected age1 and 58 more characters"
@@ -163,7 +165,7 @@ def _parse_identities(text: str, source: str) -> list[Any]:
         try:
             keys.append(_pyrage().x25519.Identity.from_str(line))
         except _pyrage().IdentityError:
-            kind = "a public key" if line.startswith("age1") else "no valid private age key"
+            kind = "a public key" if line.startswith("age1") else "not a valid private age key"
             raise SettingError(
                 f"line {number} of {source} is {kind}: expected {PRIVATE_PREFIX}1..."
             ) from None

@@ -75,7 +75,7 @@ def _remote(url: str, scheme: str, rest: str) -> Location:
     place, _, query = rest.partition("?")
     bucket, _, path = place.partition("/")
     options = parse_qsl(query, keep_blank_values=True)
-    advice = f"credentials belong into the environment, for example {CREDENTIALS[scheme]}"
+    advice = f"credentials belong in the environment, for example {CREDENTIALS[scheme]}"
     if "@" in unquote(rest):
         raise SettingError(f"the backup URL must not contain a user or a password; {advice}")
     if any(name not in OPTIONS[scheme] for name, _ in options):

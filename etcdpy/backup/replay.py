@@ -121,7 +121,9 @@ def explained_failures(parent: Path | None) -> Iterator[None]:
         yield
     except (OSError, BackendError) as error:
         reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
-        place = f" in {parent}: {reason}" if parent else f": {reason}. Set TMPDIR to a directory with room"
+        place = (
+            f" in {parent}: {reason}" if parent else f": {reason}. Set TMPDIR to a directory with more space"
+        )
         raise BackupError(f"cannot write the temporary files of the replay{place}") from error
     except MemoryError:
         raise BackupError("there is not enough memory to read the archive") from None

@@ -79,6 +79,6 @@ def check_conditional_creation(store: Store) -> None:
     """Raise StoreError unless the store is writable and refuses to create a file twice."""
     if store.create(PROBE_NAME, PROBE_TEXT) and store.create(PROBE_NAME, PROBE_TEXT):
         raise StoreError(
-            f"{store.url} overwrites existing files although it is told not to (If-None-Match), "
+            f"{store.url} overwrites existing files despite the header If-None-Match, "
             "so two members could damage the archive"
         )

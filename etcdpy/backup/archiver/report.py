@@ -83,16 +83,16 @@ class Report:
         self._pruning_failures = 0
         self.succeeded("remove old files")
         if files:
-            self._log.info("removed old files of the backup", timeline=timeline_id, files=files)
+            self._log.info("pruned old backup files", timeline=timeline_id, files=files)
 
     def found_timeline(self, survey: Survey, *, is_new: bool) -> None:
         timeline = survey.timeline
         if timeline.reason == LOST:  # so that a restart does not end the alert
             self.damage_ns = max(self.damage_ns, timeline.created_ns)
         if is_new:
-            self._log.info("began a timeline of the backup", timeline=timeline.id, reason=timeline.reason)
+            self._log.info("created a backup timeline", timeline=timeline.id, reason=timeline.reason)
         else:
-            self._log.info("found the timeline of the backup", timeline=timeline.id, index=survey.end.index)
+            self._log.info("found the backup timeline", timeline=timeline.id, index=survey.end.index)
 
     def checked(self, *, has_read_all: bool) -> None:
         self.succeeded("check the archive")
@@ -106,7 +106,7 @@ class Report:
 
     def damage_replaced(self, damage: Damage, base: BaseManifest) -> None:
         self._log.info(
-            "a new base replaces the damaged file of the backup", file=damage.name, revision=base.revision
+            "a new base replaces the damaged backup file", file=damage.name, revision=base.revision
         )
 
     def damage_lasts(self, damage: Damage) -> None:
@@ -137,13 +137,13 @@ class Report:
     def lost_timeline(self, timeline: Timeline) -> None:
         self._count_damage()
         self._log.warn(
-            "the timeline of the backup was removed or damaged, or another cluster has continued it",
+            "the backup timeline was removed or damaged, or another cluster has continued it",
             timeline=timeline.id,
         )
 
     def base_made(self, base: BaseManifest, gap: Gap | None, reason: str, took_s: float) -> None:
         self._log.info(
-            "made a base of the backup",
+            "uploaded a base snapshot",
             reason=reason,
             index=base.index,
             revision=base.revision,

@@ -118,7 +118,7 @@ class Upkeep:
     def request(self, done: BaseCallback) -> None:
         """Make a base that begins after this call, on any member. `done` receives it or the error."""
         if len(self._requests) >= REQUESTS_MAX:
-            done(BackupError("too many requests wait for a base; the store may hang"))
+            done(BackupError("too many requests are waiting for a base; the store may be hung"))
         else:
             self._requests.append(done)
 
@@ -146,7 +146,7 @@ class Upkeep:
     def _reason_for_base(self, survey: Survey, last_index: int) -> str:
         environment, base = self._environment, survey.base
         if base is None:
-            return "the timeline has none"
+            return "the timeline has no base"
         if last_index <= base.index or self._member.clock() < self._next_base_at:
             return ""
         if self._member.state.alarms.is_active(CORRUPT):
