@@ -292,7 +292,7 @@ def test_wrong_keys_are_refused_without_being_repeated(tmp_path):
         (lambda: Recipients(['""\r']), "is not a public age key"),
         (lambda: Recipients([PRIVATE[5:]]), "is not a public age key"),
         (lambda: Recipients([PUBLIC, PUBLIC[:-1]]), "recipient 2 has a wrong"),
-        (lambda: from_file(PRIVATE[:-1]), "line 1 of the identity file .* is no valid private"),
+        (lambda: from_file(PRIVATE[:-1]), "line 1 of the identity file .* is not a valid private"),
         (lambda: from_file(PUBLIC), "is a public key"),
         (lambda: from_file("# nothing\n"), "contains no key"),
         (lambda: from_file("age-encryption.org/v1\n"), "is encrypted"),
