@@ -1,4 +1,24 @@
-"""Continuous backup: an archive of committed entries and bases, in a directory or an object store.
+"""Continuous backup and point-in-time recovery, in a directory or an object store.
 
-`docs/backup-format.md` describes the files. Calls on a store block, so a member makes them in threads.
+An *archive* has one *timeline* for each history of a cluster. A timeline consists of *bases* (full snapshots)
+and *segments* (runs of committed raft entries). A restore opens the newest base before the requested moment
+and replays the segments after it with the member's own apply code. `docs/backup-format.md` describes the
+files.
+
+Invariants:
+
+- Files are immutable. Segments and manifests are created only if their name is free, so members need no
+  coordination: the loser of a race continues after the winner's file.
+- Within a timeline, an index always means the same committed entry. A member compares a timeline with its own
+  log before it appends, and otherwise creates a new timeline.
+- A base exists only once its manifest does, and the manifest is created after the snapshot was read back.
+- Pruning keeps one base from before the retention period, and verifies it before deleting older files.
+- Checksums, sizes and digests can be verified without the private key. Members do so for the files that the
+  newest state needs, and make a new base if one is damaged.
+- A restore gives the requested moment or fails. It never falls back to an earlier moment.
+- A failing store never blocks or stops a member. Store calls block, so a member runs them in threads.
+
+Read `format` first (the data model), then `archive` (reads and writes single files). For restores, continue
+with `catalog` (chooses the files) and `replay`; for the member's side, with `archiver.archiver`. `store` is
+the interface to directories and object stores.
 """

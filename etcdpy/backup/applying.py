@@ -1,7 +1,7 @@
 """Applies archived entries to a state without a member: no raft, no timers and no clock.
 
-So a lease ends only where the log says that it has ended, however long the replay takes. Everything else is
-the member's own code, and a request that the members have refused is refused again.
+A lease therefore expires only where the log revokes it, however long the replay takes. The apply code is the
+member's own, so a request that the members rejected is rejected again.
 """
 
 from __future__ import annotations
@@ -39,21 +39,22 @@ if TYPE_CHECKING:
 __all__ = ["NO_LIMIT", "Replayer", "apply_entries", "finish_compactions", "offline_state"]
 
 NO_LIMIT: Final = sys.maxsize
-# Changes are flushed after so many operations, or after entries of this size. That bounds the memory.
+# Flush after this many operations or this many bytes of entries, to bound memory use.
 BATCH_OPERATIONS_MAX: Final = 16_000
 BATCH_BYTES_MAX: Final = 16 << 20
-# The changes of the index wait until they are so many, because then more of them share a page.
+# Flush the key index only after this many changes, so that more changes share a page.
 INDEX_OPERATIONS_MAX: Final = 72_000
-# Compacted records are removed when the store has grown by this factor since the last removal. That bounds
-# the size of the file.
+# Remove compacted records when the store has grown by this factor since the last removal, to bound the file
+# size.
 POSTPONED_GROWTH_MAX: Final = 1.4
-# Deleted keys stay in the index until that removal, and each range has to skip them. So it also begins when
-# ranges have visited this number of rows in all. Entries that visit fewer than LONG_RANGE_ROWS do not count.
+# Deleted keys stay in the index until compacted records are removed, and each range has to skip them. The
+# removal therefore also starts once ranges have visited this many rows in total. Entries that visit fewer
+# than LONG_RANGE_ROWS do not count.
 POSTPONED_ROWS_MAX: Final = 50_000
 LONG_RANGE_ROWS: Final = 16
-# The records that the search for tombstones reads at once. Each may have more than a megabyte.
+# Records read per step of the search for tombstones. A record may exceed a megabyte.
 TOMBSTONE_SEARCH_ROWS: Final = 64
-# The limits are checked once in so many entries.
+# Number of entries between two checks of the limits.
 CHECK_ENTRIES: Final = 64
 
 
@@ -68,9 +69,10 @@ class _OfflinePlatform:
 
 
 def offline_state(backend: Backend, lease_ttl_min_s: int) -> State:
-    """Return the state on top of a backend that has no committer thread, for a `Replayer`."""
-    # The members' limits are not in the archive. A quota does not change what an entry does.
-    # The minimum TTL of leases is derived from these two intervals, and equals them if they are equal.
+    """Build the state for a `Replayer`, on a backend that has no committer thread."""
+    # The archive does not record the members' limits, and a quota does not change the effect of an entry. The
+    # minimum lease TTL is derived from the heartbeat interval and the election timeout, so both are set to
+    # it.
     interval_ms = 1000 * max(lease_ttl_min_s, 1)
     config = Config(
         quota_backend_bytes=-1,
@@ -91,25 +93,26 @@ def apply_entries(state: State, entries: Iterable[Entry]) -> None:
 class Replayer:
     """Applies a log that arrives in parts. Call `apply` for each part, then `finish`.
 
-    A compaction takes effect at once, but its records are removed later, together with those of the next
-    ones. They lie all over the file, so one compaction of a large store would write a page for each record.
-    Reads of the store are right at any time, but `Backend.view` shows a consistent state only after `finish`.
+    A compaction takes effect at once, but its records are removed later, together with those of later
+    compactions. The records are scattered over the file, so a single compaction of a large store would write
+    one page per record. Reads of the store are always correct, but `Backend.view` is consistent only after
+    `finish`.
 
-    All methods raise BackendError or OSError if a file cannot be written. The state is useless after that.
+    All methods raise BackendError or OSError if a file cannot be written. The state is then unusable.
     """
 
     def __init__(self, state: State) -> None:
         self.state = state
         self._unflushed_bytes = 0
-        self._index_operations = 0  # that the last flush has kept
-        self._rows = 0  # that long ranges have visited since the last removal of compacted records
-        self._live_bytes = state.backend.live_bytes  # after that removal
+        self._index_operations = 0  # index changes that the last flush left pending
+        self._rows = 0  # rows visited by long ranges since compacted records were last removed
+        self._live_bytes = state.backend.live_bytes  # size after the last removal of compacted records
 
     def apply(self, entries: Iterable[Entry], *, revision_max: int = NO_LIMIT) -> None:
-        """Apply the entries after `state.backend.consistent_index`, and advance that.
+        """Apply the entries after `state.backend.consistent_index`, and advance that index.
 
         Args:
-            entries: consecutive entries. Those that the state contains already are skipped.
+            entries: consecutive entries. Entries that the state already contains are skipped.
             revision_max: stop as soon as the store has this revision.
 
         Raises:
@@ -124,7 +127,7 @@ class Replayer:
                 break
             assert entry.index == index + 1, f"applying {entry.index} after {index}"
             if entry.type:  # NORMAL is 0
-                with suppress(MembershipError, MalformedMember):  # the members have refused it, too
+                with suppress(MembershipError, MalformedMember):  # the members rejected it too
                     self.state.membership.apply(raft_codec.decode_conf_change(entry.data))
             elif entry.data:
                 self._apply_request(entry)
@@ -155,13 +158,13 @@ class Replayer:
             self._rows += applier.rows
         self._unflushed_bytes += len(data)
         if kind == "compaction":
-            self.state.store.compactor.restart()  # so that only one is waiting
+            self.state.store.compactor.restart()  # keep at most one compaction pending
 
     def _finish_large_entry(self) -> None:
-        """Apply the staged writes of an entry, such as the deletion of all keys.
+        """Apply the staged writes of a large entry, such as the deletion of all keys.
 
-        A member keeps them in memory, because a crash must not leave a part of an entry. The database of a
-        replay is not used after a crash, so they are flushed like all others.
+        A member keeps staged writes in memory, because a crash must not leave an entry half applied. A
+        replay's database is discarded after a crash, so here they are flushed in batches like other writes.
         """
         applier, backend = self.state.applier, self.state.backend
         assert applier.needs_flush, "without a limit of rows, an entry pauses only to stage its writes"
@@ -175,7 +178,7 @@ class Replayer:
             backend.switch_view()
 
     def _keep_limits(self) -> None:
-        """Flush a full batch, and remove the compacted records if they have waited long enough."""
+        """Flush a full batch, and remove the compacted records once one of their limits is reached."""
         backend = self.state.backend
         if backend.open_operations > self._index_operations + BATCH_OPERATIONS_MAX:
             backend.flush_in_parts(kept=Bucket.INDEX)
@@ -192,7 +195,7 @@ class Replayer:
 
 
 def finish_compactions(state: State) -> None:
-    """Remove the records of compacted revisions. The last removals are left for the caller to flush."""
+    """Remove the records of compacted revisions. The caller must flush the last batch."""
     backend, compactor = state.backend, state.store.compactor
 
     def flush_if_full() -> None:

@@ -1,4 +1,4 @@
-"""Writes and reads the files of an archive, with all checks that need only one file."""
+"""Writes and reads the files of an archive, and performs all checks that involve a single file."""
 
 from __future__ import annotations
 
@@ -34,26 +34,27 @@ if TYPE_CHECKING:
     from etcdpy.backup.store import Store
 
 READ_BYTES: Final = 4 << 20
-HEADER_BYTES: Final = 32 << 10  # the first read; it holds 700 marks
+HEADER_BYTES: Final = 32 << 10  # size of the first read of a header; enough for 700 marks
 DOCUMENT_BYTES_MAX: Final = 16 << 20
-# A segment is read into memory. Members end one after 4 MiB, or after 32 MiB and one request.
+# A segment is read into memory, so its size is limited. Members normally end a segment after 4 MiB, or after
+# 32 MiB plus one request if they read it from the write-ahead log.
 SEGMENT_BYTES_MAX: Final = 1 << 30
-# The clocks of two members may differ by this much before the times count as uncertain.
+# Maximum clock skew between two members before timestamps count as uncertain.
 CLOCK_SKEW_NS_MAX: Final = 1_000_000_000
 PERIODS_MAX: Final = 16
 OFFSET_MAX: Final = 1 << 43  # every file system can seek this far
 TOO_LONG: Final = "is damaged: it is longer than it was written"
-# Encoding holds the interpreter's lock, which the event loop needs too. So it takes a few entries at a time.
+# Entries encoded at a time. Encoding holds the GIL, which the event loop also needs.
 PIECE_ENTRIES: Final = 512
 _ENTRY: Final = struct.Struct("<QBI")  # term, type and length of the data, which follows
 _TYPES: Final = tuple(EntryType)
 
 
 class Archive:
-    """The files at one URL. Writing uses `recipients`; only entries and bases need `identities` to be read.
+    """The files at one URL. Writes encrypt for `recipients`; only decryption needs `identities`.
 
-    All methods block and raise StoreError. Those that read also raise DamagedError and NewerFormatError, and
-    those that decrypt raise WrongKeyError. An archive keeps no state, so threads may share it.
+    All methods block and may raise StoreError. Reads may also raise DamagedError and NewerFormatError, and
+    decryption may raise WrongKeyError. An archive is stateless, so threads may share it.
     """
 
     def __init__(
@@ -69,7 +70,7 @@ class Archive:
         return sorted(filter(names.TIMELINE_ID.fullmatch, self.store.folders()))
 
     def create_timeline(self, timeline: Timeline) -> None:
-        """Write a timeline. This may be repeated after an error."""
+        """Create a timeline. Safe to retry after an error."""
         assert names.TIMELINE_ID.fullmatch(timeline.id), timeline.id
         self.store.create(names.timeline_name(timeline.id), encode_document(timeline))
 
@@ -82,7 +83,7 @@ class Archive:
     # ---- segments
 
     def segment_indexes(self, timeline_id: str, after: int = 0) -> Iterator[int]:
-        """Yield the first indexes of the segments that begin behind `after`, in any order."""
+        """Yield the first indexes of the segments that begin after index `after`, in any order."""
         return self._indexes(names.log_folder(timeline_id), names.SEGMENT, f"{after:020}" if after else "")
 
     def segment_sizes(self, timeline_id: str) -> Iterator[tuple[int, int]]:
@@ -108,13 +109,14 @@ class Archive:
     ) -> SegmentHeader:
         """Archive consecutive entries. Return the header that the store now has under their first index.
 
-        If another member was first, that is its header, and it may end at another index.
+        If another member created the segment first, this returns that member's header, which may end at a
+        different index.
 
         Args:
-            marks: the last is that of the last entry. Their times are raised so that they never decrease.
-            previous: the segment that ends before the entries; None at the beginning and behind a gap.
-            anchor: used if no entry has data; by default that of `previous`.
-            uncertain_times: added to those of `previous`, and to the period over which marks are raised.
+            marks: the last mark must be that of the last entry. Times are raised so that they never decrease.
+            previous: the segment that precedes the entries; None at the start of the log and after a gap.
+            anchor: used if no entry has data; by default the anchor of `previous`.
+            uncertain_times: merged with the periods of `previous` and with those caused by raised marks.
         """
         first, last = entries[0], entries[-1]
         assert last.index - first.index + 1 == len(entries), (first.index, last.index, len(entries))
@@ -131,7 +133,7 @@ class Archive:
         for mark, stored in zip(marks, raised, strict=True):
             ahead_ns = stored.time_ns - mark.time_ns
             if ahead_ns > CLOCK_SKEW_NS_MAX and not any(one.has(stored.time_ns) for one in periods):
-                # A clock was ahead by about this much, and it is not known since when.
+                # A clock was ahead by about `ahead_ns`, for an unknown time.
                 periods.append(Period(max(mark.time_ns - ahead_ns, 0), stored.time_ns))
         header = SegmentHeader(
             timeline=timeline_id,
@@ -161,7 +163,7 @@ class Archive:
         return existing
 
     def find_header(self, timeline_id: str, first_index: int) -> SegmentHeader | None:
-        """Return the header of a segment, or None. This follows a log more cheaply than listing it."""
+        """Return the header of a segment, or None if it is missing. This is cheaper than a listing."""
         try:
             return self.read_header(timeline_id, first_index)
         except MissingError:
@@ -171,7 +173,7 @@ class Archive:
         return self._read_start(names.segment_name(timeline_id, first_index), HEADER_BYTES)[0]
 
     def check_header(self, timeline_id: str, first_index: int, size: int | None) -> SegmentHeader:
-        """Return the header of a segment, after comparing it with the size in a listing, if there is one."""
+        """Return a segment's header after checking the file size. `size` is from a listing, if known."""
         name = names.segment_name(timeline_id, first_index)
         header, body_start, _ = self._read_start(name, HEADER_BYTES)
         if size != body_start + header.size:
@@ -266,7 +268,7 @@ class Archive:
             unpack(pieces, self._keys(name, manifest.recipients), file.content_bytes, write)
         except ValueError as error:
             problem = error
-        for _ in pieces:  # size and digest name a damage better than the decoders do
+        for _ in pieces:  # a wrong size or digest gives a clearer error than the decoders do
             pass
         if problem is not None:
             raise DamagedError(name, f"cannot be unpacked: {problem}") from problem
@@ -286,7 +288,7 @@ class Archive:
         return _decode_header(name, data[:body_start]), body_start, data
 
     def _check_end(self, name: str, size: int) -> None:
-        """Raise DamagedError unless a file has this size. A read is up to date also where listings lag."""
+        """Raise DamagedError unless a file has this size. Uses a read, because listings may lag."""
         length = len(self.store.read(name, min(max(size - 1, 0), OFFSET_MAX), 2))
         if length != min(size, 1):
             raise DamagedError(name, TOO_LONG if length else f"is truncated: it has fewer than {size} bytes")
@@ -303,7 +305,7 @@ class Archive:
 
 
 class FileReading:
-    """Reads a file of a base in pieces, and compares it with its manifest. A failed read may be repeated."""
+    """Reads a base file in pieces and compares it with its manifest. A failed read may be retried."""
 
     def __init__(self, name: str, file: StoredFile) -> None:
         self._name = name
@@ -325,7 +327,7 @@ class FileReading:
 
 
 class BaseWriter:
-    """Stores one base. One thread at a time may call it, and the last call is `close`, also after errors."""
+    """Uploads one base. Not thread-safe. The last call must be `close`, also after an error."""
 
     def __init__(self, archive: Archive, timeline: Timeline, state: BaseState, upload_id: str) -> None:
         self._archive = archive
@@ -360,20 +362,20 @@ class BaseWriter:
             v2=v2,
         )
         archive.check_base(manifest)
-        self._may_be_listed = True  # a request that fails may still arrive
+        self._may_be_listed = True  # a failed request may still take effect
         archive.store.create(manifest.name, encode_document(manifest))
         existing = archive.read_manifest(manifest.timeline, manifest.index)
         self._may_be_listed = existing.snapshot.name == snapshot.name
         return existing
 
     def close(self) -> None:
-        """Remove the upload unless a manifest may name it. Never raises, and may be called again."""
+        """Remove the upload unless a manifest may refer to it. Idempotent, and never raises."""
         while self._files and not self._may_be_listed:
             self._files.pop().abort()
 
 
 class _FileWriter:
-    """Packs, uploads and digests one file of a base."""
+    """Compresses, encrypts, hashes and uploads one file of a base."""
 
     def __init__(self, archive: Archive, timeline_id: str, name: str) -> None:
         self._name = name
@@ -402,7 +404,7 @@ class _FileWriter:
 
 
 def merge_periods(periods: Iterable[Period]) -> tuple[Period, ...]:
-    """Join the periods that overlap, and the oldest ones while there are too many."""
+    """Merge overlapping periods, then merge the oldest ones until at most `PERIODS_MAX` remain."""
     merged: list[Period] = []
     for one in sorted(periods):
         if merged and one.first_ns <= merged[-1].last_ns:
@@ -415,7 +417,7 @@ def merge_periods(periods: Iterable[Period]) -> tuple[Period, ...]:
 
 
 def _never_decreasing(marks: Iterable[Mark], time_ns: int) -> Iterator[Mark]:
-    """Raise each time to the one before it. Clocks may differ or go back, but a search needs an order."""
+    """Yield the marks with non-decreasing times. Clocks may differ or go back, but bisection needs order."""
     for mark in marks:
         time_ns = max(time_ns, mark.time_ns)
         yield Mark(mark.index, mark.revision, time_ns, bool(mark.is_approximate))
@@ -448,7 +450,7 @@ def _pack_entries(entries: Sequence[Entry], recipients: Recipients) -> tuple[byt
 
 
 def _encode_entries(entries: Sequence[Entry]) -> bytes:
-    """Return entries as they are in a segment. A loop in Python would slow down each put."""
+    """Serialize entries for a segment. Avoids a Python loop, which would add CPU time to each put."""
     terms, kinds = map(attrgetter("term"), entries), map(attrgetter("type"), entries)
     datas = list(map(attrgetter("data"), entries))
     parts = datas * 2

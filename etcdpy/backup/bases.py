@@ -1,6 +1,6 @@
-"""Turns a base, the archive's full copy of the store, into a temporary database.
+"""Converts a base snapshot into a temporary database.
 
-A base is a snapshot, so it is converted by the code with which a follower receives one from its leader.
+It uses the same code as a follower that receives a snapshot from its leader.
 """
 
 from __future__ import annotations
@@ -128,7 +128,7 @@ def temporary_backend(path: Path) -> Iterator[Backend]:
 
 @contextmanager
 def _rare_garbage_collection() -> Iterator[None]:
-    """Run the garbage collector less often. By default it takes a tenth of a replay, and frees little."""
+    """Run the garbage collector less often. By default it takes 10 % of a replay's time and frees little."""
     thresholds = gc.get_threshold()
     gc.set_threshold(GC_THRESHOLD)
     try:

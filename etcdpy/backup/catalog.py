@@ -1,7 +1,7 @@
-"""What an archive can restore, derived from its files, and the choice of the files for a moment.
+"""Determines what an archive can restore, and chooses the files for a given moment.
 
-A week has 120,000 segments, so headers are found by bisection. A segment that is missing between two bases
-is therefore noticed only when the log is read through: by a restore, or by `TimelineCatalog.check_headers`.
+A week has 120,000 segments, so headers are found by bisection. A missing segment between two bases is
+therefore noticed only when the log is read in full: by a restore, or by `TimelineCatalog.check_headers`.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# Segments overlap if one member continues the log while another begins behind a gap. The search for an index
-# looks at so many segments before it.
+# Segments overlap if one member continues the log while another member resumes it after a gap. A search for
+# an index examines this many preceding segments.
 OVERLAPS_MAX: Final = 8
 CACHED_HEADERS_MAX: Final = 64
-# `spans` reads all headers up to these numbers of segments, which takes a few seconds.
+# `spans` reads all headers if a log has at most this many segments, which takes a few seconds.
 CHECKED_REMOTE_MAX: Final = 2_000
 CHECKED_LOCAL_MAX: Final = 10_000
 # Number of derived ids with which a timeline is compared to recognise one of release 0.1.
@@ -44,7 +44,7 @@ DERIVED_IDS_MAX: Final = 1000
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """All moments from `first` to `last` can be restored. `end_reason` says why later ones cannot."""
+    """A range of restorable moments, from `first` to `last`. `end_reason` explains why the range ends."""
 
     first: Mark
     last: Mark
@@ -59,14 +59,14 @@ class Span:
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """A moment: the base, and the entries behind it up to `last_index` (`TimelineCatalog.entries`).
+    """The files for a moment: a base, and the entries after it up to `last_index`.
 
     Attributes:
-        mark: the moment, if a time or the newest state was asked for; its index is `last_index`. For a
-            revision it is None: only the replay finds the index, and the last segment may go beyond it.
-        is_after_end: the time is later than the last mark. The cluster was idle, or the rest is not archived.
-        has_late_writes: the next writes have approximate marks, so they may be older than the time.
-        is_clock_wrong: a member's clock was wrong around that time.
+        mark: the moment, if a time or the newest state was requested; its index is `last_index`. None for a
+            revision, because only the replay finds its index, and the last segment may extend past it.
+        is_after_end: the time is after the last mark. The cluster was idle, or later writes are not archived.
+        has_late_writes: the next writes have approximate marks, so they may predate the requested time.
+        is_clock_wrong: a member's clock was wrong around the requested time.
     """
 
     base: BaseManifest
@@ -78,7 +78,7 @@ class Choice:
     is_clock_wrong: bool = False
 
     def time_warnings(self) -> Iterator[str]:
-        """Yield the reasons for which this may not be the state that the cluster had at the time."""
+        """Yield the reasons why this may not be the state that the cluster had at the requested time."""
         if self.is_after_end:
             yield "the archive ends before that time: the cluster was idle, or its last writes are missing"
         if self.has_late_writes:
@@ -94,7 +94,7 @@ class Choice:
 
 
 class Catalog:
-    """The timelines of an archive, oldest first, as they are when this is created."""
+    """The timelines of an archive, oldest first. They are listed once, on construction."""
 
     def __init__(self, archive: Archive) -> None:
         self.archive = archive
@@ -130,13 +130,13 @@ class Catalog:
 
 
 class TimelineCatalog:
-    """The bases and segments of one timeline. Files that turn out to be unreadable are left out.
+    """The bases and segments of one timeline. Files that turn out to be unreadable are excluded.
 
     Attributes:
-        timeline: if its file is unreadable, what the bases say about it.
-        bases: the usable ones, by index.
+        timeline: the contents of `timeline.json`, or values derived from the bases if it is unreadable.
+        bases: the usable bases, in index order.
         segments: the first indexes of the usable segments, in ascending order.
-        problems: the error of each file that was found unreadable, by its name.
+        problems: the error of each unreadable file, by file name.
         is_checked: all headers have been read.
     """
 
@@ -163,15 +163,15 @@ class TimelineCatalog:
 
     @property
     def is_claim(self) -> bool:
-        """Whether this folder is, or was, only the lock for beginning another timeline."""
+        """Whether this folder is, or was, only the lock for creating another timeline."""
         is_deleted = isinstance(self.problems.get(names.timeline_name(self.id)), MissingError)
         return self.is_empty and (self.timeline.is_claim or is_deleted)
 
     def choose(self, *, revision: int | None = None, time_ns: int | None = None) -> Choice:
-        """Choose the files for a revision, for a time, or else for the newest state.
+        """Choose the files for a revision, for a time, or by default for the newest state.
 
         Raises:
-            NotRestorableError: the moment is too old, too new, in a gap, or behind a file in `problems`.
+            NotRestorableError: the moment is too old, too new, in a gap, or needs a file in `problems`.
             NewerFormatError: a newer release has written to this timeline.
         """
         choice = self._choose_time(time_ns) if revision is None else self._choose_revision(revision)
@@ -187,14 +187,15 @@ class TimelineCatalog:
         return choice
 
     def is_time_uncertain(self, time_ns: int, index: int) -> bool:
-        """Return whether a clock was wrong at a time, up to which the marks reach `index`."""
+        """Return whether a clock was wrong at `time_ns`. `index` is the last entry marked up to that time."""
         last, following = self.last_header(), self.covering(index + 1)
         for header in filter(None, (last, following)):
             if any(one.has(time_ns) for one in header.uncertain_times):
                 return True
         if following is None or following.accounts_index is not None:
             return False
-        # Release 0.1 records no periods. After its clock went back, later writes have one and the same time.
+        # Release 0.1 records no periods. After its clock was set back, successive writes have identical
+        # times.
         further = self.covering(following.last_index + 1)
         marks = [one for one in (*following.marks, *(further.marks if further else ())) if one.index > index]
         return any(a.time_ns == b.time_ns and a.revision < b.revision for a, b in pairwise(marks))
@@ -220,9 +221,9 @@ class TimelineCatalog:
         ][:1]
 
     def entries(self, after_index: int, last_index: int) -> Iterator[tuple[SegmentHeader, list[Entry]]]:
-        """Yield the entries behind `after_index` up to `last_index`, one segment at a time.
+        """Yield the entries after `after_index` up to `last_index`, one segment at a time.
 
-        Raises DamagedError, which belongs into `exclude`, if a segment is missing or does not fit.
+        Raises DamagedError if a segment is missing or inconsistent. Pass that error to `exclude`.
         """
         read = functools.partial(self.archive.check_segment, self.id)
         entries: list[Entry] = []
@@ -236,23 +237,23 @@ class TimelineCatalog:
             after_index = header.last_index
 
     def headers(self, after_index: int, last_index: int) -> Iterator[SegmentHeader]:
-        """Yield the headers of the segments that `entries` reads, and check their sizes. Raises like it."""
+        """Yield the headers of the segments in a range, checking their sizes. Raises DamagedError."""
         found = self._follow(lambda one: (self._check_header(one), b""), lambda _: 0, after_index, last_index)
         return (header for header, _ in found)
 
     def size_of(self, first_index: int) -> int:
-        """Return the size of a segment in the listing; 0 if it is not there."""
+        """Return the listed size of a segment; 0 if it is not listed."""
         position = bisect_left(self.segments, first_index)
         is_listed = position < len(self.segments) and self.segments[position] == first_index
         return self._sizes[position] if is_listed else 0
 
     def listed(self, after_index: int, last_index: int) -> array[int]:
-        """Return the first indexes of the segments that begin behind `after_index`, up to `last_index`."""
+        """Return the first indexes of the segments that begin after `after_index`, up to `last_index`."""
         segments = self.segments
         return segments[bisect_right(segments, after_index) : bisect_right(segments, last_index)]
 
     def exclude(self, error: DamagedError) -> None:
-        """Leave out a damaged file. `choose` may then find an older base, or says what is left."""
+        """Exclude a damaged file. `choose` then tries an older base, or reports what is still restorable."""
         self.problems.setdefault(error.name, error)
         self.bases = [one for one in self.bases if error.name not in (one.name, *map(one.name_of, one.files))]
         folder, _, last = error.name.rpartition("/")
@@ -260,7 +261,7 @@ class TimelineCatalog:
             self._drop_segment(int(last))
 
     def header(self, first_index: int) -> SegmentHeader | None:
-        """Return the header of a segment. An unreadable one is left out from now on."""
+        """Return the header of a segment. If it is unreadable, exclude the segment and return None."""
         try:
             return self._read_header(self.id, first_index)
         except (DamagedError, NewerFormatError) as error:
@@ -273,7 +274,7 @@ class TimelineCatalog:
         return next((one for one in self._headers_up_to(index) if one.last_index >= index), None)
 
     def segment_with(self, index: int) -> int:
-        """Return the first index of the segment that has an entry. The listing may lack the newest ones."""
+        """Return the first index of the segment that has entry `index`; `index` if none is listed."""
         position = bisect_left(self.segments, index)
         if position < len(self.segments) and self.segments[position] == index:
             return index
@@ -295,24 +296,24 @@ class TimelineCatalog:
         return max(marks, key=lambda mark: mark.index, default=None)
 
     def highest_revision(self) -> int:
-        """Return the highest revision that its cluster is known to have had, also if it has no base yet."""
+        """Return the highest revision that the timeline's cluster is known to have reached."""
         end = self.newest()
         return max(self.timeline.start_revision, 0 if end is None else end.revision)
 
     def gap_reason(self, last_index: int) -> str | None:
-        """Return why the members have not continued the log behind an index. None means a lost file."""
+        """Return why the members did not continue the log after an index; None if a file was lost."""
         later = [one for one in self.bases if one.index > last_index]
         for base in later:
             if base.gap is not None and base.gap.after_index <= last_index:
                 return base.gap.reason
-        # A base is uploaded at once, and the last entries before it up to an interval later.
+        # A base is uploaded immediately, but the entries just before it may arrive up to an interval later.
         is_ahead = len(later) == 1 and bool(self.segments) and self.segments[-1] <= last_index
         return "the log has not reached the next base" if is_ahead else None
 
     def check_headers(self, advance: Callable[[], object] = lambda: None, after_index: int = 0) -> None:
-        """Read the headers behind an index, to find the holes that bisection misses, and wrong sizes.
+        """Read the headers from an index on, to find wrong sizes and the holes that bisection misses.
 
-        `advance` is called for each.
+        `advance` is called once per header.
         """
         previous, first = None, self.covering(after_index) if after_index else None
         indexes = self.listed(first.first_index - 1 if first else after_index, self._listed_index_max)
@@ -333,9 +334,10 @@ class TimelineCatalog:
         self.is_checked |= not after_index
 
     def check_sizes(self) -> None:
-        """Check that files exist and have their sizes: all bases, and the log behind the newest one.
+        """Check that all bases and segments exist and have their sizes.
 
-        Also leave out the files whose content a member has found damaged.
+        A long log is checked only from the newest base on. Files that a member has reported as damaged are
+        excluded too.
         """
         for base in self.bases[:]:
             try:
@@ -348,7 +350,7 @@ class TimelineCatalog:
         self.check_headers(after_index=self.bases[-1].index if self.bases and self._is_long else 0)
 
     def spans(self) -> list[Span]:
-        """Return what can be restored, oldest first. Between two spans is a gap."""
+        """Return the restorable ranges, oldest first. Consecutive spans are separated by a gap."""
         if not self.is_checked and not self._is_long:
             self.check_headers()
         spans: list[Span] = []
@@ -360,7 +362,7 @@ class TimelineCatalog:
         return spans
 
     def describe(self) -> str:
-        """Return lines that say what can be restored, for the end of an error."""
+        """Return a text that lists what can be restored, for `backup list` and for error messages."""
         spans = self.spans()
         lines = [f"timeline {self.id} of cluster {self.timeline.cluster_id:x} can restore"]
         lines += [f"  {span}" + (f"; then {span.end_reason}" if span.end_reason else "") for span in spans]
@@ -402,7 +404,7 @@ class TimelineCatalog:
         return Choice(base, mark.revision, mark.index, mark, is_end, self._has_late_writes(mark))
 
     def _has_late_writes(self, mark: Mark) -> bool:
-        """Return whether a write follows a mark before the next exact one."""
+        """Return whether a write lies between `mark` and the next exact mark, so that its time is unknown."""
         index = mark.index
         while header := self.covering(index + 1):
             for one in header.marks:
@@ -432,10 +434,10 @@ class TimelineCatalog:
     # ---- the log
 
     def _last_reached(self, is_reached: Callable[[SegmentHeader], bool]) -> SegmentHeader | None:
-        """Return the last header for which a condition holds. It must hold for all before that one."""
+        """Bisect for the last header that satisfies `is_reached`. All earlier headers must satisfy it too."""
         found, low, high = None, 0, len(self.segments)
         while low < high:
-            middle = high - 1 if high == len(self.segments) else (low + high) // 2  # mostly it is the last
+            middle = high - 1 if high == len(self.segments) else (low + high) // 2  # usually the last
             header = self.header(self.segments[middle])
             if header is None:
                 high -= 1
@@ -448,7 +450,7 @@ class TimelineCatalog:
         return found
 
     def _headers_up_to(self, index: int) -> Iterator[SegmentHeader]:
-        """Yield the last few headers that begin at `index` or before it, the latest first."""
+        """Yield the last few headers that begin at or before `index`, latest first."""
         end = bisect_right(self.segments, index)
         return filter(None, map(self.header, reversed(self.segments[max(0, end - OVERLAPS_MAX) : end])))
 
@@ -459,7 +461,7 @@ class TimelineCatalog:
         )
 
     def _is_affected_by(self, name: str) -> bool:
-        """Return whether a name means a listed segment, a file of a usable base, or a lost manifest."""
+        """Return whether a name refers to a listed segment, a file of a usable base, or a lost manifest."""
         folder, _, last = name.rpartition("/")
         if folder == names.log_folder(self.id) and names.SEGMENT.fullmatch(last):
             return self.size_of(int(last)) > 0
@@ -474,7 +476,7 @@ class TimelineCatalog:
         after_index: int,
         last_index: int,
     ) -> Iterator[tuple[SegmentHeader, bytes]]:
-        """Yield what `read` returns for each segment of a part of the log."""
+        """Yield the result of `read` for each segment in a range, checking the links between them."""
         with self._read_ahead(read, self.listed(after_index, last_index), size_of) as ahead:
             previous, index = None, after_index + 1
             while index <= last_index:
@@ -494,7 +496,7 @@ class TimelineCatalog:
     def _check_link(self, previous: SegmentHeader | None, header: SegmentHeader) -> None:
         if previous is None or previous.last_index + 1 != header.first_index:
             return
-        # A slow member may upload segments again after they were pruned, with other boundaries and digests.
+        # A slow member may re-upload pruned segments, with different boundaries and digests.
         may_be_replaced = bool(self.bases) and previous.last_index < self.bases[0].index
         is_linked = (
             may_be_replaced
@@ -518,13 +520,13 @@ class TimelineCatalog:
         return next((index for index in suspects if self.covering(index) is None), None)
 
     def _reach(self, base: BaseManifest, index_max: int) -> Mark:
-        """Return the end of the log that continues a base, or of its segment that has `index_max`."""
+        """Return the last mark that a replay from `base` reaches, up to the segment with `index_max`."""
         while True:
             problems = len(self.problems)
             hole = self._first_hole(base.index, index_max)
             headers = self._headers_up_to(index_max if hole is None else hole - 1)
             last = max([base.mark, *(one.marks[-1] for one in headers)], key=lambda mark: mark.index)
-            if problems == len(self.problems):  # otherwise there is a new hole
+            if problems == len(self.problems):  # else a new hole was found: search again
                 return last
 
     def _end_reason(self, last_index: int, following: BaseManifest | None) -> str:
@@ -546,6 +548,6 @@ class TimelineCatalog:
 
 
 def time_text(time_ns: int) -> str:
-    """Return a time in RFC 3339. It is rounded up to milliseconds, so that it selects the mark it shows."""
+    """Format a time in RFC 3339, rounded up to milliseconds so that `--time` selects the same mark."""
     moment = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=-(-time_ns // 1_000_000))
     return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")

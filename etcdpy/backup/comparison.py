@@ -41,7 +41,7 @@ class Accounts:
 
 
 def account_changes(then: Accounts, later: Accounts) -> list[str]:
-    """Return what was different `then`, one phrase for each kind of difference."""
+    """Return how the accounts in `then` differ from those in `later`, one phrase per kind of difference."""
     kept = {
         name: (User.FromString(then.users[name]), User.FromString(later.users[name]))
         for name in then.users.keys() & later.users.keys()
@@ -75,14 +75,14 @@ class Summary:
 
     @classmethod
     def of(cls, state: State) -> Summary:
-        """Read the whole state, whose compactions must have finished."""
+        """Summarize a state by reading all of it. Its compactions must have finished."""
         store = state.store
         return cls(
             {
                 "revision": store.revision,
                 "compacted revision": store.compact_revision,
                 "keys": run_job(store.hash_kv_job(0)).hash,
-                # Checkpoints are left out, because a feature gate decides whether a member stores them.
+                # Lease checkpoints are omitted, because a feature gate decides whether a member stores them.
                 "leases": [
                     (key, StoredLease.FromString(lease).TTL)
                     for key, lease in state.backend.items(Bucket.LEASE)

@@ -1,4 +1,4 @@
-"""A store in a directory. Only the owner may read what it creates."""
+"""A store in a directory. The files that it creates are readable only by their owner."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-# Between the name of a file and a random number, while the file is written.
+# A file that is being written is named NAME + this marker + a random number.
 TEMPORARY_MARK: Final = ".tmp-"
 _ABSENT: Final = (FileNotFoundError, NotADirectoryError)
-# What a network file system reports while its server is away.
+# Errors that a network file system reports while its server is unavailable.
 _TRANSIENT: Final = (errno.EIO, errno.ESTALE, errno.ETIMEDOUT, errno.EAGAIN, errno.ENOTCONN, errno.EHOSTDOWN)
 
 
@@ -40,7 +40,7 @@ class DirectoryStore:
                 is_new = _link(upload.path, path)
             finally:
                 upload.abort()
-            # Also if the name exists: its writer may have crashed before this sync.
+            # Fsync even if the name already existed: its writer may have crashed before doing so.
             fsync.sync_name(path)
         return is_new
 
@@ -83,7 +83,7 @@ class DirectoryStore:
             # Pruning relies on the order of its deletions.
             fsync.sync_name(path)
             if path.parent.parent == self._root:
-                with suppress(OSError):  # as in a bucket, a folder without files is no timeline
+                with suppress(OSError):  # as in a bucket, an empty folder must not count as a timeline
                     path.parent.rmdir()
 
     def _entries(self, directory: Path) -> Iterator[os.DirEntry[str]]:
@@ -104,7 +104,7 @@ class _FileUpload:
             rest = memoryview(data)
             while rest:
                 rest = rest[self._file.write(rest) :]
-            # A write-ahead log on the same disk then waits for one piece, not for the whole file.
+            # Fsync in pieces, so that a write-ahead log on the same disk never waits for the whole file.
             self._unsynced_bytes += len(data)
             if self._unsynced_bytes >= fsync.PIECE_BYTES:
                 self.sync()

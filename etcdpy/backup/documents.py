@@ -1,6 +1,6 @@
-"""Encodes the classes of `format` as one line of JSON with the number of the format and a checksum.
+"""Encodes the classes of `format` as one line of JSON, with the format version and a checksum.
 
-The checksum covers the values, not their layout, so a file survives other line ends or indentation.
+The checksum covers the values, not their layout, so changed line endings or indentation do no harm.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def _checksum(fields: dict[str, Any]) -> str:
 
 
 def _build(kind: Any, value: Any) -> Any:
-    """Turn a value of JSON into the annotated type `kind`. Raises TypeError or ValueError."""
+    """Convert a JSON value to the annotated type `kind`. Raises TypeError or ValueError."""
     if type(value) is kind:
         return _in_range(value) if kind is int else value
     if kind is Mark and list(map(type, value)) == [int, int, int, bool]:

@@ -1,6 +1,6 @@
 """Encryption with age, through `pyrage`. Members hold only recipients, which are public keys.
 
-Only the streaming functions of `pyrage` are used: the others stop all threads until they return.
+Only the streaming functions of `pyrage` are used, because its other functions hold the GIL until they return.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ IDENTITY_BYTES_MAX: Final = 1 << 20
 
 
 class Recipients:
-    """The public keys for which files are encrypted. False if there are none. Raises SettingError."""
+    """The public keys for which files are encrypted. Falsy if there are none. Raises SettingError."""
 
     def __init__(self, texts: Iterable[str] = ()) -> None:
-        # An empty text, as from a variable that is not set, must not turn encryption off.
+        # An empty string, for example from an unset variable, must not disable encryption.
         items = [item for text in texts for item in split_list(text) or [""]]
         self._keys = [_parse_recipient(item, number) for number, item in enumerate(items, 1)]
         self.names: tuple[str, ...] = tuple(sorted({str(key) for key in self._keys}))
@@ -33,19 +33,19 @@ class Recipients:
         return bool(self._keys)
 
     def encrypt(self, pieces: Iterable[bytes], write: Callable[[bytes], object]) -> None:
-        """Pass an age file with the content `pieces` to `write`."""
+        """Encrypt `pieces`, and pass the resulting age file to `write`."""
         _Streams(pieces, write).run(_pyrage().encrypt_io, self._keys)
 
 
 class Identities:
-    """The private keys that decrypt files. False if there are none. Raises SettingError."""
+    """The private keys that decrypt files. Falsy if there are none. Raises SettingError."""
 
     def __init__(self, texts: Iterable[str] = ()) -> None:
         self._keys = [key for text in texts for key in _parse_identities(text, "the identity")]
 
     @classmethod
     def from_files(cls, paths: Iterable[Path]) -> Identities:
-        """Read files as `age-keygen` writes them."""
+        """Read identity files in the format of `age-keygen`."""
         identities = cls()
         for path in paths:
             identities._keys += _parse_identities(_read_identity_file(path), f"the identity file {path}")
@@ -76,7 +76,7 @@ def generate_identity() -> tuple[str, str]:
 
 
 class _Streams:
-    """The input and the output of `pyrage`. Keeps their errors, of which `pyrage` passes on only the text."""
+    """The input and output stream for `pyrage`. Saves their exceptions, which `pyrage` reduces to text."""
 
     def __init__(self, pieces: Iterable[bytes], write: Callable[[bytes], object]) -> None:
         self._pieces = filter(None, pieces)
@@ -90,7 +90,7 @@ class _Streams:
         except (OSError, _pyrage().DecryptError, _pyrage().EncryptError) as error:
             if self._error is None:
                 raise ValueError(str(error)) from error
-        if self._error is not None:  # an error of the last write is not even passed on
+        if self._error is not None:  # `pyrage` ignores an error in the last write
             raise self._error
 
     def read(self, size: int) -> bytes:
@@ -121,7 +121,7 @@ def _pyrage() -> Any:
 
 
 def _parse_recipient(text: str, number: int) -> Any:
-    """The error does not repeat the text, which may be a private key."""
+    """Parse a public key. Errors do not quote the text, because it may be a private key."""
     if PRIVATE_PREFIX in text.upper():
         raise SettingError(
             f"backup recipient {number} is a private key; members need only the public one, "
@@ -153,14 +153,14 @@ def _read_identity_file(path: Path) -> str:
 
 
 def _parse_identities(text: str, source: str) -> list[Any]:
-    """The errors do not repeat a line, which may be most of a private key."""
+    """Parse private keys. Errors do not quote a line, because it may hold most of a private key."""
     if text.lstrip().startswith(("age-encryption.org/", "-----BEGIN AGE ENCRYPTED")):
         raise SettingError(
             f"{source} is encrypted; decrypt it first, for example with --identity <(age -d FILE)"
         )
     keys = []
     for number, line in enumerate(map(unwrap, text.splitlines()), 1):
-        if not line or line.startswith(("#", "Public key: ")):  # `age-keygen 2>&1` adds the second
+        if not line or line.startswith(("#", "Public key: ")):  # `age-keygen 2>&1` adds "Public key"
             continue
         try:
             keys.append(_pyrage().x25519.Identity.from_str(line))

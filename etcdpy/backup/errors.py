@@ -14,15 +14,15 @@ class SettingError(BackupError):
 
 
 class StoreError(BackupError):
-    """The store is unreachable, full or refuses. A write that fails in this way may still have arrived."""
+    """The store is unreachable or full, or rejects a request. A failed write may still take effect."""
 
 
 class UnavailableError(StoreError):
-    """The store has failed in a way that may pass by itself: a timeout, a lost connection, an overload."""
+    """A store failure that may be transient: a timeout, a lost connection or an overload."""
 
 
 class DamagedError(BackupError):
-    """A file of the archive is not as it was written. `name` is its name in the store."""
+    """A file of the archive differs from what was written. `name` is its name in the store."""
 
     def __init__(self, name: str, problem: str) -> None:
         super().__init__(printable(f"{name} {problem}"))
@@ -46,4 +46,4 @@ class WrongKeyError(BackupError):
 
 
 class NotRestorableError(BackupError):
-    """The archive does not have the requested moment, or is ambiguous. The text says what it has."""
+    """The requested moment is not in the archive, or is ambiguous. The message lists what is restorable."""

@@ -1,7 +1,7 @@
-"""What an archive says about itself in plain text: timelines, headers of segments, manifests of bases.
+"""The unencrypted metadata of an archive: timelines, segment headers and base manifests.
 
-Times are nanoseconds since 1970 in UTC. `documents` encodes these classes: the names of their fields are the
-stored format, and a field that is added later needs a default.
+Times are nanoseconds since 1970 in UTC. `documents` encodes these classes. Their field names are the stored
+format, and a new field needs a default.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ class Timeline:
 
     Attributes:
         id: 16 hexadecimal digits.
-        reason: why it began, for operators.
-        parent, parent_index: the timeline and the index from which it branched, if they are known.
-        start_index, start_term, start_revision: of the entry behind which its log begins.
-        anchor: a request up to that entry, by which members recognise the timeline before it has files.
+        reason: why the timeline was created, for operators.
+        parent, parent_index: the timeline and the index from which it branched, if known.
+        start_index, start_term, start_revision: identify the entry after which its log begins.
+        anchor: a request at or before that entry. Members use it to recognise a timeline without files.
     """
 
     id: str
@@ -55,9 +55,9 @@ class Timeline:
 
 
 class Mark(NamedTuple):
-    """At `time_ns` a member had applied the entries up to `index`, which gave `revision`.
+    """A timestamp marker: at `time_ns`, a member had applied entry `index` and was at `revision`.
 
-    An approximate mark was made while the member caught up: the entries were committed earlier.
+    A mark is approximate if the member was catching up, so that the entries were committed earlier.
     """
 
     index: int  # type: ignore[assignment]  # hides the method of tuples
@@ -76,7 +76,7 @@ class Anchor:
 
     @classmethod
     def of(cls, entry: Entry) -> Anchor:
-        """Digest only the id of a request: a short value could be guessed from a digest of the content."""
+        """Return an entry's anchor. It hashes only the request id, so that no value can be guessed."""
         identity = b"%d" % _request_id(entry.data) if entry.type == EntryType.NORMAL else entry.data
         return cls(entry.index, entry.term, hashlib.sha256(identity).hexdigest())
 
@@ -94,18 +94,19 @@ class Period:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SegmentHeader:
-    """Describes the entries from `first_index` to `last_index`.
+    """Describes a segment with the entries from `first_index` to `last_index`.
 
     Attributes:
-        marks: at least one, never decreasing; the last is that of `last_index`.
+        marks: at least one, never decreasing; the last mark is that of `last_index`.
         anchor: the last entry with data, in this segment or before it.
-        release, lease_ttl_min_s: of the member that applied the entries; replay depends on them.
-        recipients: the public keys for which the body is encrypted; none if it is not.
-        entries_bytes: the size of the body when it is unpacked.
-        size, digest: of the stored body. The digest is SHA-256.
-        previous_digest: `digest` of the segment before; empty at the beginning and behind a gap.
-        uncertain_times: the latest periods of the timeline in which a clock was wrong.
-        accounts_index: no later entry up to `last_index` changes users or roles; None if that is not known.
+        release, lease_ttl_min_s: the settings of the member that applied the entries; a replay depends on
+            them.
+        recipients: the public keys for which the body is encrypted; empty if it is not encrypted.
+        entries_bytes: the unpacked size of the body.
+        size, digest: the size and SHA-256 of the stored body.
+        previous_digest: `digest` of the previous segment; empty at the start of the log and after a gap.
+        uncertain_times: the periods of the timeline in which a clock was wrong.
+        accounts_index: no later entry up to `last_index` changes users or roles; None if unknown.
         retention_s: the retention that the uploader used; 0 if it is not recorded.
     """
 
@@ -135,7 +136,7 @@ class SegmentHeader:
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """Entries behind `after_index` were not archived. The base that has this record closes the gap."""
+    """Entries after `after_index` were not archived. The base that has this record closes the gap."""
 
     after_index: int
     reason: str
@@ -143,7 +144,7 @@ class Gap:
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """A file that a member has found missing or damaged. The state after a later `index` does not need it."""
+    """A file that a member found missing or damaged. A base after `index` makes the file unnecessary."""
 
     name: str
     problem: str
@@ -152,7 +153,7 @@ class Damage:
 
 @dataclass(frozen=True, slots=True)
 class StoredFile:
-    """A file beside a manifest: the last part of its name, its size and SHA-256, and its unpacked size."""
+    """A file of a base: its name within the folder, its stored size and SHA-256, and its unpacked size."""
 
     name: str
     size: int
@@ -162,12 +163,12 @@ class StoredFile:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BaseState:
-    """What is known of a base before it is stored: the state after the entry `index`, at `time_ns`.
+    """The metadata of a base that is known before its upload: the state after entry `index`, at `time_ns`.
 
     Attributes:
-        release, lease_ttl_min_s: of the member that had this state.
-        anchor: the last entry with data up to `index`, if it is known.
-        damage: what this base was made to replace.
+        release, lease_ttl_min_s: the settings of the member that had this state.
+        anchor: the last entry with data up to `index`, if known.
+        damage: the damaged file that this base replaces.
         retention_s: the retention that the member used; 0 if it is not recorded.
     """
 
@@ -189,12 +190,12 @@ class BaseManifest(BaseState):
 
     Attributes:
         snapshot: an etcd snapshot.
-        v2: the v2 store, which is not in a snapshot. It has a file of its own, because it must be encrypted.
+        v2: the v2 store, which snapshots omit. It is a separate file because the manifest is not encrypted.
     """
 
     timeline: str
     cluster_id: int
-    # Repeated without their defaults, so that a manifest that lacks them is refused.
+    # Redeclared without defaults, so that a manifest that lacks these fields is rejected.
     anchor: Anchor | None
     gap: Gap | None
     recipients: tuple[str, ...]
@@ -225,7 +226,7 @@ def recorded_retention_s(last_segment: SegmentHeader | None, newest_base: BaseMa
 
 
 def _request_id(data: bytes) -> int:
-    """Return the id that the proposing member gave a request. It contains the time, so it is not repeated."""
+    """Return the id that the proposing member gave a request. It includes a timestamp, so it is unique."""
     if data.startswith(b"\x08") and (number := decode_varint(data, 1)[0]):  # requests of the v2 API
         return number
     try:

@@ -1,4 +1,4 @@
-"""The URL of an archive. Errors never repeat a URL, because a wrong one may contain credentials."""
+"""Parses the URL of an archive. Errors never quote the URL, because it may contain credentials."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ CREDENTIALS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Location:
-    """A checked URL. `url` contains no credentials and may be shown. `path` is a directory or a folder."""
+    """A validated URL. `url` has no credentials and may be shown. `path` is a directory or a prefix."""
 
     url: str
     scheme: str
@@ -37,7 +37,7 @@ class Location:
 
 
 def parse_url(text: str) -> Location:
-    """Check the URL of an archive without using it. A path that begins with `/` or `.` is a directory."""
+    """Validate and parse the URL of an archive. A path that begins with `/` or `.` is a directory."""
     url = unwrap(text)
     if not url.isprintable():
         raise SettingError("the backup URL contains a control character or an invisible one")

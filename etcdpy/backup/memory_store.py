@@ -1,4 +1,4 @@
-"""A store in memory with faults, for tests and the simulator."""
+"""An in-memory store with fault injection, for tests and the simulator."""
 
 from __future__ import annotations
 
@@ -14,14 +14,15 @@ if TYPE_CHECKING:
 
 
 class MemoryStore:
-    """`Store` in a dictionary.
+    """A `Store` backed by a dictionary.
 
     Attributes:
         contents: the files by name. Several stores may share them and have different faults.
         is_down: all operations fail.
-        bytes_max: writes fail if the files would be larger in sum.
-        before, after: called with the operation (`create`, `upload`, `read`, `list`, `delete`) and the name.
-            They may raise StoreError. From `after`, that is a request which arrives although it times out.
+        bytes_max: writes fail if the total size of the files would exceed this.
+        before, after: hooks called with the operation (`create`, `upload`, `read`, `list`, `delete`) and the
+            name. They may raise StoreError. In `after`, that simulates a request that takes effect but times
+            out.
         counts: the number of operations of each kind.
     """
 
@@ -85,7 +86,7 @@ class MemoryStore:
 
 
 class _MemoryUpload:
-    """`Upload` that arrives, or fails, at its end."""
+    """An `Upload` that buffers its data, and takes effect or fails in `finish`."""
 
     def __init__(self, store: MemoryStore, name: str) -> None:
         self._store = store

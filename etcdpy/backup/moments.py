@@ -1,8 +1,8 @@
-"""The moment to which an archive is replayed, and the files that lead to it.
+"""The moment to which an archive is replayed, and the choice of the files for it.
 
-Many entries raise no revision: lease grants, users, compactions. The state *at revision N* is the one right
-after the entry that has made N, so it does not depend on what is archived later. An index also names the
-moments between two revisions.
+Many entries do not raise the revision: lease grants, user changes and compactions. The state *at revision N*
+is the state right after the entry that created N, so it does not depend on what is archived later. An index
+can also select a moment between two revisions.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ __all__ = ["Moment", "choose_files", "parse_time"]
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A revision, a time or an index; without any, the newest state. An index must have a given revision."""
+    """A revision, a time or an index; by default the newest state.
+
+    If both an index and a revision are given, the state at the index must have that revision.
+    """
 
     revision: int | None = None
     time_ns: int | None = None
@@ -33,7 +36,7 @@ class Moment:
 
 
 def parse_time(text: str) -> int:
-    """Return the nanoseconds since 1970 of a time in RFC 3339. Raises SettingError, also without a zone."""
+    """Parse an RFC 3339 time into Unix nanoseconds. Raises SettingError, also if the zone is missing."""
     example = "such as 2026-01-31T14:05:00Z or 2026-01-31T15:05:00+01:00"
     plain = re.sub(r"( [+-]\d{4}) [A-Z]{3,5}$", r"\1", unwrap(text).upper())  # as Go prints it
     plain = re.sub(r" *(UTC|GMT)$", "Z", plain)
@@ -47,7 +50,7 @@ def parse_time(text: str) -> int:
         raise SettingError(f"{text!r} is not a time {example}") from None
     if moment.tzinfo is None:
         raise SettingError(f"the time {text!r} needs a time of day with a zone, {example}")
-    if not 1970 <= moment.year < 9999:  # the error about a time must be able to show it
+    if not 1970 <= moment.year < 9999:  # later error messages must be able to format the time
         raise SettingError(f"{text!r} is not a time {example}")
     nanoseconds = re.search(r"[.,]\d{6}(\d{1,3})", plain)  # `datetime` drops them
     microseconds = (moment - datetime.fromtimestamp(0, UTC)) // timedelta(microseconds=1)
@@ -64,7 +67,7 @@ def choose_files(timeline: TimelineCatalog, moment: Moment) -> Choice:
 
 
 def _choose_revision(timeline: TimelineCatalog, revision: int) -> Choice:
-    """Start before the revision if possible, because a base that has it may have later entries, too."""
+    """Prefer a base before the revision, because a base at that revision may include later entries."""
     with suppress(NotRestorableError):
         before = timeline.choose(revision=revision - 1)
         header = timeline.covering(before.last_index)

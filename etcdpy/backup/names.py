@@ -7,11 +7,11 @@ import re
 from typing import Final
 
 TIMELINE_ID: Final = re.compile(r"[0-9a-f]{16}")
-# Last parts of names. The first group is the index.
+# Patterns for file names without their folder. The first group is the index.
 SEGMENT: Final = re.compile(r"([01][0-9]{19})")
 MANIFEST: Final = re.compile(r"([01][0-9]{19})\.json")
 BASE_FILE: Final = re.compile(r"([01][0-9]{19})-[0-9a-f]{16}(\.v2)?")
-# What a crash leaves of a segment or a manifest in a directory.
+# The temporary file of a segment or manifest, which a crash can leave in a directory store.
 TEMPORARY: Final = re.compile(r"([01][0-9]{19})(\.json)?\.tmp-[0-9a-f]{16}")
 
 

@@ -1,6 +1,6 @@
-"""Finds the users and roles at the end of a timeline, so that a restore can say which ones it takes back.
+"""Finds the users and roles at the end of a timeline, so that a restore can list the changes it reverts.
 
-They depend on nothing but their own entries, so neither keys nor leases are replayed.
+Users and roles depend only on auth entries, so keys and leases are not replayed.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ BUCKETS: Final = (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES)
 
 
 def newest_accounts(replay: Replay, progress: ShowProgress) -> Accounts:
-    """Return the accounts at the last moment of a replay's timeline that can be restored.
+    """Return the accounts at the last restorable moment of a replay's timeline.
 
     Raises:
-        BackupError: a file on the way cannot be read.
+        BackupError: a required file cannot be read.
     """
     timeline, end = replay.timeline, replay.timeline.newest()
     if end is None or end.index <= replay.index:

@@ -25,27 +25,27 @@ if TYPE_CHECKING:
 
     from etcdpy.backup.location import Location
 
-# Stores take 10,000 parts of at least 5 MiB, so a file may have 78 GiB.
+# Stores accept 10,000 parts of at least 5 MiB. With this part size, a file may have 78 GiB.
 PART_BYTES: Final = 8 << 20
 CONNECT_TIMEOUT: Final = timedelta(seconds=5)
-# No request carries much more than a part, which needs 140 kB/s.
+# The largest request is about one part, so this timeout requires a throughput of 140 kB/s.
 REQUEST_TIMEOUT: Final = timedelta(seconds=60)
-# Callers report a failure and try again, so the library only bridges short faults. Its repeats are harmless:
-# a creation is conditional (see `Store.create`), each upload has a new name, and deleted files are obsolete.
+# Callers report failures and retry, so the library only needs to cover short faults. Its retries are safe:
+# creation is conditional (see `Store.create`), each upload has a new name, and deleted files are obsolete.
 RETRIES: Final = {"max_retries": 3, "retry_timeout": timedelta(seconds=10)}
 REASON_LENGTH_MAX: Final = 400
-SECRET_LENGTH_MIN: Final = 4  # hiding a shorter value would hide parts of all words
+SECRET_LENGTH_MIN: Final = 4  # redacting a shorter value would garble ordinary words
 CA_BUNDLE_BYTES_MAX: Final = 4 << 20
 PROFILE_IGNORED: Final = (
     "AWS_PROFILE is not supported: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, "
     "which `aws configure export-credentials --format env` prints"
 )
-# A failure of the connection, or a status that asks for another attempt.
+# Matches connection failures and retryable HTTP status codes.
 _TRANSIENT: Final = re.compile(r"status code: (5\d\d|408|429)|HTTP error|error decoding response body")
 _CERTIFICATE: Final = re.compile(r"(?i)InvalidCertificate\(\s*(?:Other\(\s*OtherError\(\s*)?(\w+)")
 _PEM_CERTIFICATE: Final = re.compile(r"(?s)-----BEGIN CERTIFICATE-----(.*?)-----END CERTIFICATE-----")
 _CLASSES: Final = {"s3": "S3Store", "gs": "GCSStore", "az": "AzureStore"}
-# The library reads these variables too, but it keeps the line end or the quotes that a file of secrets adds.
+# The library also reads these variables, but does not strip the newline or quotes that a secrets file adds.
 _VARIABLES: Final[dict[str, dict[str, tuple[str, ...]]]] = {
     "s3": {
         "endpoint": ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
@@ -81,7 +81,7 @@ class ObjectStore:
         if "endpoint" in settings and location.scheme == "gs":
             settings["base_url"] = settings.pop("endpoint")
         if "endpoint" in settings and location.scheme == "s3":
-            settings["aws_endpoint_url_s3"] = settings["endpoint"]  # its variable would win against the URL
+            settings["aws_endpoint_url_s3"] = settings["endpoint"]  # else its variable overrides the URL
         with _explained(f"cannot use {self.url}", SettingError):
             self._store = getattr(self._library.store, _CLASSES[location.scheme])(
                 location.bucket,
@@ -114,7 +114,7 @@ class ObjectStore:
                     raise
                 raise MissingError(name) from None
             except self._library.exceptions.GenericError as error:
-                # Stores refuse a range that begins at the end of the file or behind it.
+                # Stores reject a range that starts at or past the end of the file.
                 if "range" in str(error).lower() and self._store.head(name)["size"] <= start:
                     return b""
                 raise
@@ -141,7 +141,7 @@ class ObjectStore:
             self._store.delete(name)
 
     def _put(self, name: str, content: bytes | Iterator[bytes]) -> None:
-        """Write bytes with one request, and an iterator in parts, which are removed if it or a part fails."""
+        """Write bytes in one request, or an iterator as a multipart upload, which is aborted on failure."""
         with _explained(f"cannot write {name} to {self.url}"):
             self._store.put(name, content, chunk_size=PART_BYTES, max_concurrency=2)
 
@@ -187,7 +187,7 @@ def is_profile_ignored() -> bool:
 
 
 def _settings(location: Location) -> dict[str, str]:
-    """Return the options of the URL, and else the values of the variables."""
+    """Return the store's settings from the URL's options, falling back to environment variables."""
     settings = {"endpoint": location.endpoint, "region": location.region}
     for setting, variables in _VARIABLES[location.scheme].items():
         for variable in variables:
@@ -218,13 +218,13 @@ def _read_certificates(path: Path) -> str:
 
 @contextmanager
 def _explained(failure: str, kind: type[BackupError] = StoreError) -> Iterator[None]:
-    """Replace an error of the library, whose text may contain credentials."""
+    """Replace the library's errors, whose text may contain credentials, with errors of this package."""
     try:
         yield
     except (BackupError, MemoryError):
         raise
     except BaseException as error:
-        # A panic in Rust, for example about a variable with a line break, is not an `Exception`.
+        # A Rust panic, caused for example by a variable with a line break, is not an `Exception`.
         if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
             raise
         text, advice = str(error), ""
@@ -242,7 +242,7 @@ def _explained(failure: str, kind: type[BackupError] = StoreError) -> Iterator[N
 def _reason(text: str) -> str:
     """Shorten the text of an error to one line without credentials."""
     text, _, details = text.partition("\n\nDebug source:")
-    # The answer of a server may repeat the signed request, and the query of a URL may be a signature.
+    # A server's response may echo the signed request, and a URL's query may contain a signature.
     answer = ": ".join(re.findall(r"<(?:Code|Message)>([^<]*)<", text))
     text = re.sub(r"(?s)<[?\w].*", lambda _: answer, text)
     text = re.sub(r"(?<=\S)\?\S+", "", hide_in_message(text))

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from etcdpy.backup.encryption import Identities, Recipients
 
-LEVEL: Final = 1  # members compress beside their clients' requests
+LEVEL: Final = 1  # the fastest level, because members compress while they serve requests
 BLOCK_BYTES: Final = 1 << 20
 
 
@@ -32,7 +32,7 @@ def pack(content: bytes, recipients: Recipients) -> bytes:
 
 
 class Packer:
-    """Packs content that arrives in pieces. Ends with `finish` or `close`."""
+    """Compresses and encrypts content that arrives in pieces. The last call must be `finish` or `close`."""
 
     def __init__(self, recipients: Recipients, write: Callable[[bytes], object]) -> None:
         self._compressor = zstd.ZstdCompressor(LEVEL)
@@ -57,7 +57,7 @@ class Packer:
 def unpack(
     pieces: Iterable[bytes], identities: Identities | None, size: int, write: Callable[[bytes], object]
 ) -> None:
-    """Pass `size` bytes of content to `write`. Raises ValueError if the pieces hold anything else.
+    """Decrypt and decompress `pieces` into `write`. Raises ValueError unless they hold exactly `size` bytes.
 
     Args:
         identities: None if the content is not encrypted.

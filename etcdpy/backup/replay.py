@@ -1,4 +1,4 @@
-"""Rebuilds the state that a cluster had at a moment: a base, and the archived entries after it."""
+"""Rebuilds the state of a cluster at a given moment from a base and the archived entries after it."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ __all__ = ["Replay", "apply_segment", "explained_failures", "replayed"]
 
 @dataclass(frozen=True, slots=True)
 class Replay:
-    """The state at a moment. `timeline.problems` has the damaged files that were not needed for it.
+    """The state at a moment. `timeline.problems` lists damaged files that the replay did not need.
 
     Attributes:
-        directory: has the database, and is removed with everything in it.
-        mark: gives the time of the moment. Only some entries have a mark, so it may be of a later entry.
-        time_warnings: why this may not be the state at the time that was asked for.
+        directory: holds the database, and is removed with all its contents afterwards.
+        mark: gives the time of the moment. Not every entry has a mark, so it may belong to a later entry.
+        time_warnings: reasons why this may not be the requested state.
     """
 
     state: State
@@ -74,7 +74,7 @@ def replayed(
         parent: where the temporary directory is created; see `workspace`.
 
     Raises:
-        BackupError: the moment cannot be restored. The text says why, and what can.
+        BackupError: the moment cannot be restored. The message says why, and lists what is restorable.
     """
     choice = choose_files(timeline, moment)
     replay: Replay | None = None
@@ -94,10 +94,10 @@ def replayed(
 def apply_segment(
     replayer: Replayer, header: SegmentHeader, entries: list[Entry], revision_max: int = NO_LIMIT
 ) -> Mark:
-    """Apply entries of a segment. Return the mark of the last applied entry, or else the next mark.
+    """Apply entries of a segment. Return the first mark at or after the last applied entry.
 
     Raises:
-        DamagedError: they cannot be applied, or do not give the revision that they gave on the member.
+        DamagedError: an entry cannot be applied, or the resulting revision differs from the recorded one.
     """
     state = replayer.state
     state.lessor.ttl_min_s = header.lease_ttl_min_s
@@ -116,7 +116,7 @@ def apply_segment(
 
 @contextmanager
 def explained_failures(parent: Path | None) -> Iterator[None]:
-    """Turn the errors of the temporary files in `parent` into BackupError."""
+    """Convert errors in writing the temporary files in `parent`, and lack of memory, to BackupError."""
     try:
         yield
     except (OSError, BackendError) as error:
@@ -152,14 +152,14 @@ def _attempt(
 
 
 def _choose_without(error: DamagedError, timeline: TimelineCatalog, moment: Moment, failed: Choice) -> Choice:
-    """Return other files for the same moment, or raise NotRestorableError."""
+    """Choose files for the same moment that avoid a damaged file, or raise NotRestorableError."""
     is_repeated = error.name in timeline.problems
     timeline.exclude(error)
     try:
         choice = choose_files(timeline, moment)
     except NotRestorableError:
         choice = None
-    # A time must not silently become an earlier moment.
+    # A restore by time must not silently fall back to an earlier moment.
     if choice is None or is_repeated or (failed.mark is not None and choice.last_index != failed.last_index):
         raise NotRestorableError(f"{error}\n{timeline.describe()}") from error
     return choice

@@ -1,4 +1,4 @@
-"""Deletes the files of one timeline that no moment within the retention needs."""
+"""Pruning: deletes the files of a timeline that are not needed to restore the retention period."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """The last `length_ns` before `now_ns`. Each moment in that time must stay restorable.
+    """The retention period: the `length_ns` before `now_ns`. Every moment in it must stay restorable.
 
-    A clock that is far ahead would make all files look old, and the archive cannot tell it from a cluster
-    that was idle for long. So the age of a base is the sum of the pauses between the bases from it up to now,
-    and no pause counts for more than `pause_ns_max`. That age is never above the real one, unless a clock is
-    wrong, and each jump ahead adds `pause_ns_max` at most.
+    A clock that is far ahead would make all files look old, and in the archive it looks the same as a long
+    idle period. The age of a base is therefore the sum of the intervals between successive bases up to now,
+    each capped at `pause_ns_max`. With correct clocks this never exceeds the real age, and each forward jump
+    of a clock adds at most `pause_ns_max`.
     """
 
     now_ns: int
@@ -33,7 +33,7 @@ class Retention:
 
     def first_needed(self, bases: Sequence[BaseManifest]) -> BaseManifest | None:
         """Return the newest of `bases`, which are sorted by index, that is older than the retention."""
-        # No base is older than one before it, whatever its clock said, and none is from the future.
+        # Clamp the times, so that they never decrease and none is in the future.
         times = accumulate((min(base.time_ns, self.now_ns) for base in bases), max)
         age_ns, later_ns = 0, self.now_ns
         for base, time_ns in reversed(list(zip(bases, times, strict=True))):
@@ -51,11 +51,11 @@ class Retention:
 def prune(
     archive: Archive, timeline_id: str, retention: Retention, should_stop: Callable[[], bool] = lambda: False
 ) -> int:
-    """Delete what no moment within the retention needs. Return the number of files.
+    """Delete the files that the retention period does not need. Return the number of deleted files.
 
-    The newest base from before it stays, with all later files. That base is read and checked first,
-    because it replaces all that is deleted. Pruning may be interrupted anywhere, and two members may prune
-    at once.
+    The newest base from before the period is kept, with all later files. That base is read and verified
+    first, because it replaces everything that is deleted. Pruning is safe to interrupt at any point, and two
+    members may prune concurrently.
 
     Raises:
         DamagedError: that base is damaged. Nothing was deleted; a later base will take its place.
@@ -85,7 +85,7 @@ def _check_replacement(catalog: TimelineCatalog, base: BaseManifest) -> None:
 
 
 def _files_before(catalog: TimelineCatalog, base: BaseManifest) -> Iterator[str]:
-    """Yield the names that a base replaces. Manifests come first, so that none names a deleted file."""
+    """Yield the files that a base replaces. Manifests come first, so that none refers to a deleted file."""
     store = catalog.archive.store
     bases, log = names.base_folder(catalog.id), names.log_folder(catalog.id)
     listed = sorted(store.files(bases))
@@ -93,8 +93,8 @@ def _files_before(catalog: TimelineCatalog, base: BaseManifest) -> Iterator[str]
         for found in filter(None, map(pattern.fullmatch, listed)):
             if int(found[1]) < base.index:
                 yield f"{bases}/{found[0]}"
-    # The last segment that begins before the base stays too. It has the marks around the base, and in an
-    # idle cluster it is the end of the log, which members compare with their own.
+    # Also keep the last segment that begins at or before the base. It has the marks around the base, and in
+    # an idle cluster it is the end of the log, which members compare with their own log.
     first_kept = max((index for index in catalog.segments if index <= base.index), default=0)
     if (needed := catalog.covering(base.index + 1)) is not None:
         first_kept = min(first_kept, needed.first_index)

@@ -1,4 +1,4 @@
-"""A store whose reads wait for the end of an outage. The tools use it; members retry in their next round."""
+"""A store that retries reads during an outage, for the tools. Members retry in their next round instead."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ NOTICE_S: Final = 30.0
 
 
 class RetryingStore:
-    """`Store` that repeats each read and listing for `retry_s` after its first UnavailableError.
+    """A `Store` that retries each read and listing for `retry_s` after its first UnavailableError.
 
-    It says so on standard error.
+    It prints a warning on standard error while it retries.
     """
 
     def __init__(self, store: Store, retry_s: float = RETRY_S) -> None:

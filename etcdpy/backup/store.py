@@ -30,8 +30,8 @@ class Store(Protocol):
     def create(self, name: str, data: bytes) -> bool:
         """Write a whole file, atomically and durably. Return False and change nothing if the name exists.
 
-        The existing file may be the caller's own, if the request was repeated after a lost response. So a
-        caller that gets False reads the file to learn what the store has.
+        The existing file may be the caller's own, if the request was retried after a lost response. A caller
+        that gets False must therefore read the file to learn what is stored.
         """
 
     def upload(self, name: str) -> Upload:
@@ -42,23 +42,23 @@ class Store(Protocol):
         """
 
     def read(self, name: str, start: int = 0, length: int | None = None) -> bytes:
-        """Return a file or a range, which is shorter at the end of the file. Raises MissingError."""
+        """Return a file or a byte range, which is cut short at the end of the file. Raises MissingError."""
 
     def files(self, folder: str, after: str = "") -> Iterator[str]:
-        """Yield the names in a folder, without the folder, that are greater than `after`, in any order."""
+        """Yield the file names in a folder that sort after `after`, without the folder, in any order."""
 
     def sizes(self, folder: str, after: str = "") -> Iterator[tuple[str, int]]:
         """Yield the same names as `files`, each with the size of its file."""
 
     def folders(self) -> list[str]:
-        """Return the folders at the top."""
+        """Return the top-level folders."""
 
     def delete(self, name: str) -> None:
         """Delete a file. It is not an error if it does not exist."""
 
 
 class Upload(Protocol):
-    """A file that is written in pieces. It ends with `finish`, or with `abort`, also after an error."""
+    """A file that is written in pieces. The last call must be `finish` or `abort`, also after an error."""
 
     def write(self, data: bytes) -> None: ...
 

@@ -1,4 +1,4 @@
-"""Threads that overlap the requests to a store. They are daemons, so a request that hangs delays no exit."""
+"""Threads that run store requests concurrently. They are daemons, so a hung request does not block exit."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# With 30 ms for a request, this reads a thousand small files in a second.
+# At 30 ms per request, this many concurrent reads fetch about 1,000 small files per second.
 AHEAD_FILES_MAX: Final = 32
 AHEAD_BYTES_MAX: Final = 64 << 20
 
@@ -89,7 +89,7 @@ class ReadAhead(Generic[T]):
 
 
 class Feeder:
-    """Passes pieces to a function that pulls its input, and that therefore runs in a thread of its own."""
+    """Pushes pieces to a function that pulls from an iterator. The function runs in its own thread."""
 
     def __init__(self, consume: Callable[[Iterator[bytes]], object], name: str) -> None:
         self._pieces: queue.Queue[bytes | None] = queue.Queue(maxsize=2)
@@ -104,13 +104,13 @@ class Feeder:
         self._pieces.put(data)
 
     def finish(self) -> None:
-        """End the input and wait for the function. Raises its error."""
+        """Signal the end of the input and wait for the function. Re-raises its exception."""
         self._join()
         if self._error is not None:
             raise self._error
 
     def close(self) -> None:
-        """Make the input of an unfinished function raise EOFError, and wait for it. May be called again."""
+        """Cancel the function by raising EOFError from its input, and wait for it. Idempotent."""
         self._is_cancelled = True
         self._join()
 
@@ -130,5 +130,5 @@ class Feeder:
             consume(self._input())
         except BaseException as error:  # noqa: BLE001 - raised in the writing thread
             self._error = error
-        while not self._is_ended:  # the writing thread must not wait for room in the queue
+        while not self._is_ended:  # drain the queue, so that the writing thread cannot block
             self._is_ended = self._pieces.get() is None

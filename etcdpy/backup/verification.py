@@ -25,10 +25,10 @@ __all__ = ["Report", "verify_timeline"]
 
 @dataclass(slots=True)
 class Report:
-    """What was checked in one timeline, and what is wrong. A gap that a base records is not a problem.
+    """What was checked in one timeline, and the problems found. A recorded gap is not a problem.
 
     Attributes:
-        entries: the number that was replayed.
+        entries: the number of replayed entries.
         comparisons: the number of bases that equal the replay up to them.
     """
 
@@ -78,7 +78,7 @@ class _Verification:
     ) -> Summary | None:
         """Compare a base with `expected`, the result of the replay up to it, and replay the log after it.
 
-        Return what the following base has to contain, or None if the replay does not get there.
+        Return the expected summary of the following base, or None if the replay does not reach that base.
         """
         try:
             try:
@@ -95,7 +95,7 @@ class _Verification:
         return None
 
     def _replay(self, state: State, following: BaseManifest | None) -> bool:
-        """Apply the log up to the next base or to its end. Return False if it is interrupted before."""
+        """Apply the log up to the next base, or to the end. Return False if the replay stops earlier."""
         timeline, first_index = self._timeline, state.backend.consistent_index
         end = timeline.newest() if following is None else following.mark
         last_index = first_index if end is None else end.index
@@ -130,7 +130,7 @@ class _Verification:
         timeline = self._timeline
         try:
             self._archive.read_segment(timeline.id, first_index)
-        except WrongKeyError as error:  # after the check of its digest
+        except WrongKeyError as error:  # raised after the digest was checked
             self._key_error = self._key_error or error
         except DamagedError as error:
             timeline.exclude(error)
@@ -138,7 +138,7 @@ class _Verification:
             timeline.problems.setdefault(names.segment_name(timeline.id, first_index), error)
 
     def _is_pruned(self, error: Exception) -> bool:
-        """Whether a member has deleted a file during the check, because it is before the oldest base now."""
+        """Return whether a missing file was pruned during the check, so that it precedes the oldest base."""
         if not isinstance(error, MissingError):
             return False
         index = error.name.rpartition("/")[2][:20]

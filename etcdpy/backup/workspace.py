@@ -1,8 +1,9 @@
 """Creates and removes the temporary directory in which a replay builds its database.
 
-The database has all data of the cluster without encryption, so only the owner can read the directory. It is
-removed at the end, also after an error or a signal. `kill -9` or a power loss leaves it behind. Therefore a
-replay holds a lock on its own directory, and first removes the unlocked ones of earlier replays beside it.
+The database holds all cluster data unencrypted, so only the owner can read the directory. The directory is
+removed at the end, also after an error or a signal, but `kill -9` or a power loss leaves it behind. Each
+replay therefore locks its own directory, and first removes unlocked directories that earlier replays left in
+the same place.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 __all__ = ["PREFIX", "SUFFIX", "workspace"]
 
 PREFIX: Final = "etcdpy-replay-"
-# Only directories with both parts are removed. A user may have chosen a name with the prefix alone.
+# Cleanup requires both the prefix and this suffix, because a user's directory may have the prefix alone.
 SUFFIX: Final = ".workspace.tmp"
 # `/tmp` is often small or in memory, and `/var/tmp` is missing in some containers.
 USUAL_PLACES: Final = (Path("/var/tmp"), Path("/tmp"))
@@ -35,10 +36,10 @@ def workspace(parent: Path | None = None) -> Iterator[Path]:
     """Yield a new directory in `parent`, and remove it afterwards.
 
     Args:
-        parent: by default `TMPDIR`, or else the one of `/var/tmp` and `/tmp` that has more free space.
+        parent: by default `TMPDIR`, or else whichever of `/var/tmp` and `/tmp` has more free space.
 
     Raises:
-        OSError: it cannot be created.
+        OSError: the directory cannot be created.
     """
     parent = parent or _default_parent()
     _remove_abandoned(parent)
@@ -67,13 +68,13 @@ def _free_bytes(directory: Path) -> int:
 def _create_locked(parent: Path) -> tuple[Path, int]:
     """Create a directory. Return it with the file descriptor that holds its lock.
 
-    Another replay may remove the directory before it is locked. Then this starts again.
+    Retries if another replay removes the directory before it is locked.
     """
     while True:
         directory = Path(tempfile.mkdtemp(prefix=PREFIX, suffix=SUFFIX, dir=parent))
         with suppress(FileNotFoundError):
             descriptor = os.open(directory, os.O_RDONLY)
-            with suppress(OSError):  # NFS may have no locks; `_remove_abandoned` then skips it, too
+            with suppress(OSError):  # NFS may lack locks; `_remove_abandoned` then skips the directory
                 fcntl.flock(descriptor, fcntl.LOCK_EX)
             if directory.exists():
                 return directory, descriptor
@@ -81,7 +82,7 @@ def _create_locked(parent: Path) -> tuple[Path, int]:
 
 
 def _remove_abandoned(parent: Path) -> None:
-    """Remove this user's directories of replays that no longer run."""
+    """Remove the directories that this user's terminated replays left behind."""
     for directory in parent.glob(f"{PREFIX}*{SUFFIX}"):
         with suppress(OSError):
             descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)

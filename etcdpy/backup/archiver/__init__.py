@@ -1,5 +1,5 @@
-"""The member's side of continuous backup: it uploads applied entries and bases.
+"""The member's side of continuous backup: uploads applied entries and base snapshots.
 
-All decisions are made on the event loop, with the member's clock. Whatever blocks is a job of a `Worker`, so
-the simulator runs the same code. `service` connects it to real threads and snapshots.
+All decisions are made on the event loop, using the member's clock. Blocking work runs as jobs of a `Worker`,
+so the simulator runs the same code. `service` connects the archiver to real threads and snapshots.
 """

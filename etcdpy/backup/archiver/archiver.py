@@ -1,10 +1,10 @@
-"""Decides when a member uploads segments and bases, and when it prunes.
+"""Decides when a member uploads segments and base snapshots, and when it prunes.
 
-Members do not talk to each other about it. Each looks at the archive when its oldest change is due, and
-uploads what is still missing then. For the member that wrote the last segment that is after one interval,
-for the others a little later, the leader first. So they take over if the uploader dies, lags or cannot reach
-the store. Segments are created conditionally: of two members that upload at once, one continues behind the
-other.
+Members do not coordinate. When a member's oldest change is due, it reads the end of the archive and uploads
+what is still missing. A change is due after one interval on the member that wrote the last segment, and
+slightly later on the other members, starting with the leader. Another member therefore takes over if the
+uploader crashes, lags or cannot reach the store. Segments are created conditionally: if two members upload at
+once, the loser continues after the winner's segment.
 """
 
 from __future__ import annotations
@@ -39,22 +39,25 @@ if TYPE_CHECKING:
     from etcdpy.metrics import Family
     from etcdpy.raft.messages import Entry
 
-# Times in intervals. The age of a change at which a member takes over: a new leader, whose predecessor may
-# have been the uploader; any other leader; the other members in the order of their ids.
+# Age of an unarchived change, in upload intervals, at which a member takes over the upload. The values are
+# for a new leader (its predecessor may have been the uploader), any other leader, and the followers in id
+# order.
 NEW_LEADER_AGE = 0.2
 LEADER_AGE = 1.25
 MEMBER_AGES = (1.35, 1.45, 1.5, 1.55)
 RETRY = 0.4
 LIST_EVERY = 12
 CLAIM_RETRY_S = 1.0
-# Intervals for which a member waits for the others before it closes a gap or makes the first base.
+# Number of upload intervals that a member waits for its peers before it closes a gap or makes the first base.
 PATIENCE = 2
-# A member also takes over when its backlog has this share of its memory, because the disk is slower.
+# A member also takes over when its backlog fills this fraction of the memory limit, because reading entries
+# back from disk is slower.
 TAKEOVER_SHARE = 0.75
-# After a longer pause of the process, the marks are approximate until it has caught up.
+# If the process is paused for longer than this, marks are approximate until the member has caught up.
 PAUSE_S = 1.0
-# A member that is cut off or lags sees nothing to archive. So it checks this often, with a linearizable read,
-# that it has all changes. After `UNCONFIRMED_S_MAX` without success, it reports the backup as behind.
+# A partitioned or lagging member sees nothing to archive. It therefore confirms at this interval, with a
+# linearizable read, that it has all changes. After `UNCONFIRMED_S_MAX` without success, it reports a lagging
+# backup.
 CONFIRM_S = 10.0
 UNCONFIRMED_S_MAX = 30.0
 
@@ -63,8 +66,8 @@ class Archiver:
     """The archiver of one member. Set it as `observer` of the background tasks before the member starts.
 
     Attributes:
-        survey: the timeline of this member as it was last seen; None until it is found.
-        is_uploader: no other member has written a segment since this one tried to.
+        survey: the last known state of this member's timeline; None until the timeline is found.
+        is_uploader: no other member has written a segment since this member's last attempt.
     """
 
     def __init__(self, environment: Environment) -> None:
@@ -89,7 +92,7 @@ class Archiver:
         self._started_at = self._ticked_at = self._advanced_at = self._confirmed_at = member.clock()
         self._retry_at = self._search_at = self._list_at = self._listed_at = self._uploaded_at = -math.inf
         self._looked_bytes = 0
-        self._lacking: tuple[int, float] | None = None  # the end that it cannot continue, and since when
+        self._lacking: tuple[int, float] | None = None  # index after which entries are missing; since when
         self._finishing: tuple[int, Callable[[], None]] | None = None
 
     def entries_applied(self) -> None:
@@ -111,7 +114,8 @@ class Archiver:
     def _tick(self, now: float) -> None:
         self._watch_leader(now)
         if self._wall_clock.tick():
-            self._member.background.publishing.propose(lambda _: None)  # so that a segment records it
+            # Propose an entry, so that a new segment records the clock step.
+            self._member.background.publishing.propose(lambda _: None)
         self.backlog.tick()
         self._maybe_begin()
         self.report.tick(self.unarchived_age_s, lacks_recipient=self.lacks_recipient)
@@ -126,7 +130,7 @@ class Archiver:
         self._maybe_end_finishing()
 
     def make_base(self, done: BaseCallback) -> None:
-        """Store a base with all acknowledged writes. `done` receives it, or the first error."""
+        """Store a base with all acknowledged writes. Call `done` with its manifest or an error."""
         self._upkeep.request(done)
         self._retry_at = self._list_at = -math.inf
 
@@ -145,7 +149,7 @@ class Archiver:
         return self.backlog.notes.settings.retention_s > self._member.config.backup_retention_s
 
     def finish(self, done: Callable[[], None]) -> None:
-        """Upload all changes so far. Call `done` after that or after a failure, not while it hangs."""
+        """Upload all changes so far. Call `done` on success or failure; a hung upload never calls it."""
         self._guard.run(partial(self._finish, done))
         if self._guard.error is not None:
             done()
@@ -158,7 +162,7 @@ class Archiver:
         self._maybe_end_finishing()
 
     def close(self, done: Callable[[], None] = lambda: None) -> None:
-        """Cancel the base that is being written, if there is one. Call `done` when its parts are removed."""
+        """Cancel the base upload in progress, if any. Call `done` once its parts are removed."""
         self._bases.close(done)
 
     def _give_up(self, error: Exception) -> None:
@@ -172,7 +176,7 @@ class Archiver:
 
     @property
     def unarchived_age_s(self) -> float:
-        """The age of the oldest change that cannot be restored. Without a base, none can."""
+        """The age of the oldest change that cannot be restored. Without a base, no change can be restored."""
         now, since = self._member.clock(), self.backlog.oldest_change()
         since = min(now if since is None else since, self._audit.damaged_at)
         if self.survey is None or self.survey.base is None:
@@ -199,7 +203,7 @@ class Archiver:
             is_damaged=is_damaged,
         )
 
-    # When to act.
+    # ---- scheduling
 
     def _due_at(self) -> float:
         """Return the time at which this member next reads the end of the archive."""
@@ -210,9 +214,10 @@ class Archiver:
         return due_at if survey.base is not None else min(due_at, self._list_at)
 
     def _base_at(self) -> float:
-        """Return when this member lists the archive for a base that was requested or that repairs it.
+        """Return when this member next lists the archive in order to make a requested base or repair damage.
 
-        All members may find a damage at once. The uploader repairs it in `tick`, and the others take turns.
+        All members may detect damage at the same time. The uploader repairs it at once in `tick`; the other
+        members wait for staggered delays.
         """
         if self._upkeep.is_making_base:
             return math.inf
@@ -224,7 +229,7 @@ class Archiver:
         return max(self._audit.damaged_at + (rank + 1) * patience_s, self._listed_at + patience_s)
 
     def _upload_at(self) -> float:
-        """Return when this member uploads the changes that it does not know to be archived."""
+        """Return when this member uploads the changes that are not known to be archived."""
         member, since, interval_s = self._member, self.backlog.oldest_change(), self._environment.interval_s
         limits = self._environment.limits
         bytes_max = limits.segment_bytes if self.is_uploader else TAKEOVER_SHARE * limits.memory_bytes_max
@@ -243,7 +248,7 @@ class Archiver:
         return since + interval_s * MEMBER_AGES[min(rank, len(MEMBER_AGES) - 1)]
 
     def _watch_leader(self, now: float) -> None:
-        """Notice a new leader, and whether this member may be applying entries that are old."""
+        """Detect a leader change, and other reasons why this member may be applying old entries."""
         member, backlog = self._member, self.backlog
         is_paused = now - self._ticked_at > PAUSE_S + member.config.heartbeat_interval_ms / 1000
         self._ticked_at = now
@@ -278,12 +283,12 @@ class Archiver:
             self._finishing, self._retry_at = None, math.inf
             done()
 
-    # One round.
+    # ---- one round
 
     def _maybe_begin(self) -> None:
-        """Start archiving, as soon as the entry in which the member announces its URLs is applied.
+        """Start archiving once the entry that publishes this member's URLs is applied.
 
-        That entry is in no other history, so a new timeline can be recognised by it.
+        No other history contains that entry, so it identifies a new timeline.
         """
         if not self._has_begun and self._member.background.publishing.is_published:
             self._has_begun = True
@@ -322,7 +327,7 @@ class Archiver:
         lists = needs_base or clock() >= self._list_at
         survey = await self._look(lists=lists)
         if takes_over and not lists and clock() >= self._upload_at():
-            survey = await self._look(lists=True)  # the uploader may be behind a gap
+            survey = await self._look(lists=True)  # the uploader may have continued after a gap
         is_late = clock() - self._advanced_at > PATIENCE * self._environment.interval_s
         is_due = clock() >= self._upload_at()
         self._is_new_leader &= not is_due
@@ -348,7 +353,7 @@ class Archiver:
                 raise
 
     async def _look(self, *, lists: bool) -> Survey:
-        """Find out what the other members have written, and whether the timeline is still this history."""
+        """Read what the other members have written, and check that the timeline still has this history."""
         environment, now, before = self._environment, self._member.clock(), self.survey
         found = None
         if before is not None:
@@ -364,7 +369,7 @@ class Archiver:
             found, lists = await self._timelines.find(self.survey, self._bases.copied_end), True
             self._search_at = now + environment.limits.check_s
         if self.survey is not None and self.survey is not before and self.survey.timeline == found.timeline:
-            found = replace(found, base=self.survey.base)  # this member has made it meanwhile
+            found = replace(found, base=self.survey.base)  # this member has made a base meanwhile
         self._accept(found)
         assert self.survey is not None, "a timeline was accepted"
         if lists:
@@ -378,7 +383,7 @@ class Archiver:
         self._audit.reset()
 
     def _accept(self, found: Survey, *, is_own_work: bool = False) -> None:
-        """Record the new state of the timeline. If another member has extended it, that one uploads now."""
+        """Record the new state of the timeline. A member that has extended it becomes the uploader."""
         before, timeline, now = self.survey, found.timeline, self._member.clock()
         if before is None or before.timeline != timeline:
             self.is_uploader = timeline == self._timelines.created
@@ -429,7 +434,8 @@ class Archiver:
             self.report.lost_timeline(before.timeline)
             self._leave_timeline()
             return
-        # The store may have kept another member's segment. Its times differ even if its entries are equal.
+        # The store may have kept another member's segment instead. Its times differ even if its entries are
+        # equal.
         is_own_work = header.last_index == marks[-1].index and header.marks[-1].time_ns == max(
             mark.time_ns for mark in (*marks, *(before.end.header.marks if before.end.header else ()))
         )
@@ -438,7 +444,7 @@ class Archiver:
             self._audit.add(damage)
 
     def _close_gap(self, survey: Survey, reason: str) -> None:
-        """Start a base behind the entries that this member lacks, unless another one uploads them."""
+        """Start a base that skips the entries this member lacks, unless another member uploads them first."""
         member, index = self._member, survey.end.index
         if self._lacking is None or self._lacking[0] != index:
             self._lacking = index, member.clock()
@@ -464,11 +470,12 @@ def _write_segment(
     periods: Iterable[Period],
     retention_s: int,
 ) -> tuple[SegmentHeader, Damage | None]:
-    """Store entries behind the end of a timeline, and read the file back. This blocks."""
+    """Append entries to a timeline as one segment, and read the file back. Blocks."""
     archive, previous = environment.archive, survey.end.header
     environment.check_room(environment.limits.segment_bytes)
     accounts_index = None if previous is None else previous.accounts_index
-    # An entry raises the revision by one at most, and neither a login nor a change of users does.
+    # An entry raises the revision by at most one, and logins and user changes do not raise it. If every entry
+    # has raised the revision, there is no need to search for either kind.
     if marks[-1].revision - survey.end.revision != len(entries):
         entries, accounts_index = without_logins(entries), last_account_change(entries) or accounts_index
     header = archive.write_segment(

@@ -1,4 +1,4 @@
-"""Decides when a member checks the archive, and remembers the damage until a new base has replaced it."""
+"""Schedules a member's checks of the archive, and tracks damage until a new base replaces the file."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ if TYPE_CHECKING:
     from etcdpy.backup.archiver.tasks import Guard
     from etcdpy.backup.format import Damage
 
-# A check that could not use the store is repeated after this share of the usual time.
+# A check that failed to reach the store is retried after this fraction of the check interval.
 RETRY_SHARE = 1 / 60
 
 
 class Audit:
-    """The checks of one member: when it has found its timeline, then regularly, and after a repair.
+    """Runs one member's checks: when its timeline is found, then periodically, and after each repair.
 
     Attributes:
-        damage: a file that the newest base does not replace.
-        damaged_at: when that was found, on the member's clock.
+        damage: a damaged file that no base has replaced yet.
+        damaged_at: when the damage was found, on the member's clock.
     """
 
     def __init__(self, environment: Environment, report: Report, guard: Guard) -> None:
@@ -37,7 +37,7 @@ class Audit:
         self.reset()
 
     def reset(self) -> None:
-        """Begin again, for another timeline."""
+        """Discard the recorded damage and the progress of the checks, and make the next check due."""
         limits, member = self._environment.limits, self._member
         self._checks = Checks(
             self._environment.archive,
@@ -51,7 +51,7 @@ class Audit:
 
     @property
     def replaceable(self) -> Damage | None:
-        """The damage, unless a base has failed to replace it: a stray file may have an index far ahead."""
+        """The damage, or None if a new base did not replace the file (a stray file with a huge index)."""
         return None if self._is_lasting else self.damage
 
     def tick(self, survey: Survey) -> None:
@@ -88,7 +88,7 @@ class Audit:
         if checks is self._checks:
             self._report.checked(has_read_all=damage is None and checks.has_read_all)
             if self._is_lasting and damage != self.damage:
-                self.reset()  # the next check finds what is left
+                self.reset()  # the next check finds any remaining damage
             elif self.damage is not None and self._is_lasting:
                 self._report.damage_lasts(self.damage)
             elif damage is not None:

@@ -1,9 +1,8 @@
-"""The applied entries that are not known to be archived, with the revisions and times at which they end.
+"""The applied entries that are not known to be archived, with their revisions and times.
 
-The newest are in memory. Older ones are read from the write-ahead log, whose files are held for that.
-
-A *mark* is the index, the revision and the time after a batch of entries. The log has only the index,
-so some marks are saved in `Notes`.
+The newest entries are in memory. Older ones are read from the write-ahead log, which retains its files for
+that purpose. A *mark* is the index, the revision and the time after a batch of entries. The log has only the
+index, so some marks are saved in `Notes`.
 """
 
 from __future__ import annotations
@@ -31,18 +30,20 @@ if TYPE_CHECKING:
     from etcdpy.backup.archiver.environment import Environment
     from etcdpy.raft.messages import Entry
 
-# What an entry and a batch take in memory beside their data.
+# Memory overhead of an entry and of a batch, excluding their data.
 ENTRY_BYTES, BATCH_BYTES = 100, 300
-# Up to `MARKS_BURST` quick batches get a mark each. Then batches share one for `MARK_S`, or up to a pause.
+# In a burst, the first `MARKS_BURST` batches get one mark each. Later batches share a mark for `MARK_S`, or
+# until the writes pause.
 MARK_S = 0.05
 MARKS_BURST = 100
 PAUSE_NS = 20_000_000
-# Entries without an effect share a mark up to this size.
+# Entries without an effect share one mark until their total size exceeds this.
 SHARED_BYTES_MAX = 256 << 10
-# A mark is kept across a restart after this time, or this share of the backlog's age if that is more.
+# A mark is persisted every `NOTE_S`, or every `NOTE_AGE_SHARE` of the backlog's age if that is longer.
 NOTE_S = 1.0
 NOTE_AGE_SHARE = 0.01
-# A segment must end at a mark. If the log has none within the size of so many segments, a base replaces it.
+# A segment must end at a mark. If the log has no mark within this many segment sizes, a base replaces those
+# entries.
 UNMARKED_SEGMENTS_MAX = 8
 
 # The index, the revision and the time after the member has applied a batch.
@@ -51,11 +52,11 @@ _DATA, _INDEX = attrgetter("data"), attrgetter("index")
 
 
 class NotReady(Exception):
-    """The member has to catch up or wait before it can continue. That is no failure."""
+    """The member must catch up or wait before it can continue. This is not a failure."""
 
 
 class _Batch:
-    """Consecutive entries with one mark. `since` is when the first was applied; None without an effect."""
+    """Entries with one mark. `since` is when the first was applied, or None if they had no effect."""
 
     __slots__ = ("entries", "is_approximate", "revision", "since", "size_bytes", "time_ns")
 
@@ -71,12 +72,12 @@ class _Batch:
 
 
 class Backlog:
-    """The entries behind `archived_index` up to `last_index`.
+    """The entries after `archived_index`, up to `last_index`.
 
     Attributes:
-        added_bytes: the size of all entries since the start.
-        size_bytes: the size of those in memory.
-        is_catching_up: entries are applied later than they were committed, so their marks are approximate.
+        added_bytes: the total size of the entries added since the member started.
+        size_bytes: the size of the entries in memory.
+        is_catching_up: entries are applied long after their commit, so their marks are approximate.
         needed_from: entries before this index will not be uploaded, because a base is closing a gap.
     """
 
@@ -91,14 +92,14 @@ class Backlog:
         self.is_catching_up = True
         self._batches: deque[_Batch] = deque()
         self._last_change: Sequence[Entry] = ()
-        self._deferred: list[_Step] = []  # their entries have not been taken from raft's log yet
+        self._deferred: list[_Step] = []  # applied, but not yet copied from the raft log
         self._marks_used_until, self._next_mark_ns = 0.0, 0
-        self._unloaded_since: float | None = None  # the oldest change that is not in memory
+        self._unloaded_since: float | None = None  # time of the oldest change that is not in memory
         self._begin_at(member.state.backend.consistent_index)
         self._hold_files()
 
     def _begin_at(self, index: int) -> None:
-        """Empty the backlog and let it begin after `index`: at the start, or after a leader's snapshot."""
+        """Reset the backlog to begin after `index`, at startup or after a snapshot from the leader."""
         self._state = self._member.state
         self.last_index, self._revision = index, self._state.store.revision
         # The mark of the last entry that is not in memory.
@@ -108,7 +109,7 @@ class Backlog:
         self.is_catching_up = True
 
     def note_applied(self) -> None:
-        """Note that a batch was applied. Under load, its entries are taken later with those of others."""
+        """Record that a batch was applied. Under load, several batches are copied together later."""
         member, now_ns = self._member, self._unix_ns()
         is_due = now_ns >= self._next_mark_ns
         if is_due and self._deferred and now_ns - self._deferred[-1][2] > PAUSE_NS:
@@ -118,7 +119,7 @@ class Backlog:
             self.add_applied()
 
     def add_applied(self) -> None:
-        """Take all entries that were applied since the last call."""
+        """Add all entries that were applied since the last call."""
         self._add_deferred()
         self._add(self._member.applied_index, self._member.state.store.revision, self._unix_ns())
 
@@ -128,7 +129,7 @@ class Backlog:
             self._add(*steps.pop(), earlier=steps)
 
     def _add(self, high: int, revision: int, time_ns: int, earlier: Sequence[_Step] = ()) -> None:
-        """Take the entries up to `high` with one mark. If they exceed a segment, `earlier` get marks too."""
+        """Add the entries up to `high` under one mark. If they exceed a segment, split them at `earlier`."""
         member, low = self._member, self.last_index + 1
         if high < low:
             return
@@ -165,7 +166,7 @@ class Backlog:
         self._next_mark_ns = time_ns + int((self._marks_used_until - burst_end) * NS_PER_S)
 
     def tick(self) -> None:
-        """Take the last entries, limit the memory, and write the notes."""
+        """Add the latest entries, enforce the memory limit, and save the notes."""
         self.add_applied()
         self._note_mark()
         while self.size_bytes > self._environment.limits.memory_bytes_max:
@@ -175,7 +176,7 @@ class Backlog:
         self._hold_files()
 
     def archived_to(self, index: int) -> None:
-        """Forget the entries up to an index. It may be lower than before if the timeline has changed."""
+        """Drop the entries up to an index. The index may decrease if the timeline has changed."""
         self.archived_index = index
         while self._batches and self._batches[0].entries[-1].index <= index:
             self._drop_batch()
@@ -198,7 +199,7 @@ class Backlog:
         return self._batches[-1].mark if self._batches else self._boundary
 
     def anchor(self) -> Anchor | None:
-        """Return the anchor of the last request that changed something; None if that is not known."""
+        """Return the anchor of the last request that changed the state; None if it is unknown."""
         requests = (
             one for one in reversed(self._last_change) if one.data and not one.type and not is_login(one)
         )
@@ -210,7 +211,7 @@ class Backlog:
         return next((mark.time_ns for mark in marks if mark.index >= index), self._unix_ns())
 
     async def entry(self, index: int) -> Entry | None:
-        """Return an applied entry, or None if the member does not have it any more. Raises NotReady."""
+        """Return an applied entry, or None if the member no longer has it. Raises NotReady."""
         node = self._member.node
         if node.first_index <= index <= min(self._member.applied_index, node.last_index):
             return node.entries(index, index)[0]
@@ -223,11 +224,11 @@ class Backlog:
             return None
 
     async def next_segment(self) -> tuple[list[Entry], list[Mark]]:
-        """Return the entries behind `archived_index` that one segment takes, and their marks.
+        """Return the entries of the next segment, starting after `archived_index`, and their marks.
 
         Raises:
-            EntryUnavailable: the member does not have the first of them.
-            NotReady: it is being saved.
+            EntryUnavailable: the member no longer has the first entry.
+            NotReady: the entries are not yet written to the write-ahead log.
         """
         after, segment_bytes = self.archived_index, self._environment.limits.segment_bytes
         if after < self._boundary.index:
@@ -246,10 +247,10 @@ class Backlog:
         return entries, marks
 
     async def _read(self, low: int, ends: list[int]) -> list[Entry]:
-        """Read the entries for one segment from the write-ahead log, beginning with `low`.
+        """Read the entries for one segment from the write-ahead log, starting at index `low`.
 
         Args:
-            ends: the indexes that have a mark, at one of which the segment must end.
+            ends: the indexes that have a mark. The segment must end at one of them.
         """
         member, segment_bytes = self._member, self._environment.limits.segment_bytes
         committed = min(member.applied_index, member.node.saved_index)
@@ -278,11 +279,11 @@ class Backlog:
 
     @property
     def _needs_note_for_size(self) -> bool:
-        """Entries that have left the memory can be divided into segments only at noted marks."""
+        """Whether a mark is due by size. Entries read from the log can be split only at persisted marks."""
         return self.added_bytes - self._noted_bytes > self._environment.limits.segment_bytes // 2
 
     def _note_mark(self) -> None:
-        """Add the last mark to the notes, if enough time or data has passed since the one before."""
+        """Add the last mark to the notes, if enough time has passed or enough data was added."""
         marks, last = self.notes.marks, self.last_mark
         if last.index <= (marks[-1].index if marks else self.archived_index):
             return
@@ -295,9 +296,10 @@ class Backlog:
             del marks[: -self._environment.limits.notes_max]
 
     def _hold_files(self) -> None:
-        """Tell the write-ahead log not to delete unarchived entries, so that an outage leaves no gap.
+        """Make the write-ahead log retain unarchived entries, so that an outage of the store leaves no gap.
 
-        Nothing is held while the log's volume is short of room, or before the member has found its timeline.
+        Nothing is retained while the log's volume is low on space, or before the member has found its
+        timeline.
         """
         volume = self._member.background.space.volumes.by_name.get(WAL)
         has_room = volume is None or volume.available_bytes > 2 * PLENTY_BYTES

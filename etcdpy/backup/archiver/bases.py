@@ -1,4 +1,4 @@
-"""Makes bases from the member's snapshots. The event loop reads pieces in steps, and a thread stores them."""
+"""Makes bases from the member's snapshots. The event loop reads in small steps, and a thread uploads."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from etcdpy.backup.format import BaseManifest, Damage, Gap
     from etcdpy.server.proposals import Result
 
-# One step reads so much, and one job of a thread stores so many steps.
+# Bytes read per step, and steps uploaded per background job.
 STEP_BYTES = 64 << 10
 PIECE_STEPS = 16
 # A database up to this size is copied when the member starts.
@@ -44,9 +44,10 @@ class _Copy(io.BytesIO):
 
 
 class _Upload:
-    """Stores a database and its digest. The methods block.
+    """Uploads a database, followed by its digest. The methods block.
 
-    Each runs in another thread, so `close` waits for a running one, and may overtake one that has not begun.
+    Each call runs in its own thread. `close` therefore waits for a running call, and may run before a call
+    that was submitted earlier.
     """
 
     def __init__(self, begin: Callable[[], BaseWriter], check_room: Callable[[int], None]) -> None:
@@ -98,16 +99,16 @@ class Bases:
 
     @property
     def copied_end(self) -> End | None:
-        """Where the copy from `copy_if_small` is in the log."""
+        """The log position of the copy made by `copy_if_small`, or None without a copy."""
         if self._copy is None:
             return None
         state = self._copy[2]
         return End(state.index, state.term, state.revision, state.anchor)
 
     async def copy_if_small(self) -> None:
-        """Copy a small database, for the first base of a new timeline.
+        """Copy a small database into memory, as the first base of a new timeline.
 
-        The first writes to a new cluster can then be restored, however long the store takes to respond.
+        The first writes to a new cluster can then be restored even if the store is slow to respond.
         """
         if self._environment.member.state.backend.size_in_use_bytes > COPY_BYTES_MAX:
             return
@@ -124,22 +125,25 @@ class Bases:
     async def make(
         self, survey: Survey, gap: Gap | None, damage: Damage | None, *, is_fresh: bool
     ) -> BaseManifest:
-        """Store the copy if the timeline begins with it, otherwise the present state. Raises BackupError.
+        """Store a base: the startup copy if the timeline begins there, else the current state.
 
         Args:
-            is_fresh: store a state with all acknowledged writes, under an index that no base has yet.
+            is_fresh: commit an entry first, so that the base has all acknowledged writes and an unused index.
+
+        Raises:
+            BackupError: the base was not stored.
         """
         environment, timeline = self._environment, survey.timeline
         if is_fresh:
             self.drop_copy()
             await Callback(self._commit_entry)
-            await Callback(self._next_step)  # the batch with that entry is still being applied
+            await Callback(self._next_step)  # the batch with the new entry is still being applied
         if self._copy is not None and gap is None and self._copy[2].index == timeline.start_index:
             reader: BaseReader = _Copy(*self._copy[:2])
             state = self._copy[2]
         else:
             reader, state = await self._open()
-            # With an earlier time, from a clock that is behind, it would be chosen for earlier moments.
+            # If a slow clock gave the base an earlier time, a restore would choose it for earlier moments.
             state = replace(state, time_ns=max(state.time_ns, survey.newest_time_ns))
         upload_id = names.random_id(environment.platform.randrange(1 << 64))
         state = replace(state, gap=gap, damage=damage, retention_s=self._backlog.notes.retention_s)
@@ -190,7 +194,7 @@ class Bases:
         )
 
     async def _read(self, reader: BaseReader) -> bytes:
-        """Return the next piece, which is empty at the end."""
+        """Return the next piece of the snapshot; empty at the end."""
         parts: list[bytes] = []
         while len(parts) < PIECE_STEPS and (not parts or len(parts[-1]) == STEP_BYTES):
             await Callback(self._next_step)

@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 
 
 class Checks:
-    """The checks of one timeline. Each continues the one before it.
+    """Checks one timeline. Each `run` resumes reading file contents where the previous one stopped.
 
     Args:
         requests_max, bytes_max: the budget of one `run` for reading contents.
 
     Attributes:
-        has_read_all: the last `run` has completed a pass over the contents.
+        has_read_all: the last `run` completed a pass over the contents.
     """
 
     def __init__(
@@ -36,7 +36,7 @@ class Checks:
         self._requests_max, self._bytes_max = requests_max, bytes_max
         self._should_stop = should_stop
         self._base: BaseManifest | None = None
-        # The headers up to this entry were compared with a listing that had this digest.
+        # The last entry whose segment header was checked, and the digest of the listing at that time.
         self._checked_index, self._listing_digest = 0, b""
         # What the current pass still has to read: files of the base, then the log after `_read_index`.
         # Its end is fixed when it begins, because the log may grow faster than the budget allows to read.
@@ -45,7 +45,7 @@ class Checks:
         self.has_read_all = False
 
     def run(self, survey: Survey) -> Damage | None:
-        """Check all sizes, and the next part of the contents. Raises BackupError if that is not possible."""
+        """Check all file sizes and the next part of the contents. Raises BackupError if the store fails."""
         assert survey.base is not None, "there is something to check"
         archive, timeline_id = self._archive, survey.timeline.id
         base_index = max([survey.base.index, *archive.base_indexes(timeline_id)])
@@ -67,7 +67,7 @@ class Checks:
         return None
 
     def _check_log(self, catalog: TimelineCatalog, base: BaseManifest, last_index: int) -> None:
-        """Compare the listing with the headers. Skip the checked part if it is listed as before."""
+        """Compare the listing with the headers. Skip checked segments whose listing is unchanged."""
         is_unchanged = _digest(catalog, base.index, self._checked_index) == self._listing_digest
         for _ in catalog.headers(self._checked_index if is_unchanged else base.index, last_index):
             if self._should_stop():
@@ -103,7 +103,7 @@ class Checks:
 
 
 def _digest(catalog: TimelineCatalog, after_index: int, last_index: int) -> bytes:
-    """Return a digest of the names and sizes of the segments that may have the entries of a range."""
+    """Return a digest of the names and sizes of the segments that may hold a range of entries."""
     digest = hashlib.sha256()
     for first_index in (*catalog.listed(0, after_index)[-1:], *catalog.listed(after_index, last_index)):
         digest.update(b"%d %d\n" % (first_index, catalog.size_of(first_index)))

@@ -1,4 +1,4 @@
-"""What the archiver needs to know about the content of entries."""
+"""Classifies raft entries for the archiver: logins, changes of users, and entries without an effect."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 _LOGIN = "authenticate"
-# Entries without these bytes are no logins, and need not be decoded.
+# An entry without these bytes is not a login, so it need not be decoded.
 _LOGIN_TAG = encode_varint(InternalRaftRequest.DESCRIPTOR.fields_by_name[_LOGIN].number << 3 | 2)
-# Requests that change nothing but the revision, if anything.
+# Kinds of requests that have had no effect if the revision is unchanged.
 _READING_KINDS = frozenset(
     {_LOGIN, "range", "put", "delete_range", "txn"}
     | {"auth_status", "auth_user_get", "auth_user_list", "auth_role_get", "auth_role_list"}
@@ -26,7 +26,7 @@ _READING_KINDS = frozenset(
 
 
 def without_logins(entries: Sequence[Entry]) -> list[Entry]:
-    """Replace each login, which contains a working token, by an empty entry."""
+    """Replace each login with an empty entry, because a login contains a valid token."""
     return [
         Entry(entry.term, entry.index) if _LOGIN_TAG in entry.data and is_login(entry) else entry
         for entry in entries
@@ -51,9 +51,9 @@ def is_login(entry: Entry) -> bool:
 
 
 def has_no_effect(entry: Entry) -> bool:
-    """Return whether an entry that has left the revision as it was has changed nothing else either.
+    """Return whether an entry had no effect, given that it did not change the revision.
 
-    Logins and health checks of an idle cluster are such entries.
+    Examples are the logins and health checks of an idle cluster.
     """
     if entry.type or not entry.data:
         return not entry.type

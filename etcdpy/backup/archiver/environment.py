@@ -1,4 +1,4 @@
-"""What the parts of the archiver share: the member, the archive, and the means to reach both."""
+"""The dependencies and limits that all parts of the archiver share."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ MIB = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Sizes and times that no flag changes. The simulator makes them small.
+    """Sizes and intervals that have no flag. The simulator uses smaller values.
 
     Attributes:
-        segment_bytes: a backlog of this size is uploaded at once.
-        memory_bytes_max: of the backlog. Older entries are read from the write-ahead log again.
-        notes_max: marks that are kept across a restart; enough for all files that the log holds.
-        log_bytes_min: the entries since the last base must be so large before their size causes a new one.
-        check_s: the time between two checks of the archive, and between two comparisons of all timelines.
-        read_requests_max, read_bytes_max: how much of the files' contents one check reads.
+        segment_bytes: a backlog of this size is uploaded immediately.
+        memory_bytes_max: memory limit of the backlog. Older entries are re-read from the write-ahead log.
+        notes_max: number of marks that survive a restart; enough for all files that the log retains.
+        log_bytes_min: minimum size of the log since the last base before its size triggers a new base.
+        check_s: the interval between checks of the archive, and between comparisons of all timelines.
+        read_requests_max, read_bytes_max: the budget of one check for reading file contents.
     """
 
     segment_bytes: int = 4 * MIB
@@ -58,13 +58,13 @@ class BaseReader(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Environment:
-    """The surroundings of one member's archiver.
+    """The dependencies of one member's archiver.
 
     Attributes:
-        worker: runs the jobs that block. Several run at once, and one may never end.
-        open_snapshot: opens a snapshot of at least everything applied so far, with the data of the v2 store.
-        check_room: blocks, and raises StoreError if so many bytes must not be written to the archive.
-        raises_bugs: an unexpected error is raised, for the simulator. Otherwise it ends only the backup.
+        worker: runs blocking jobs. Several run at once, and a job may hang forever.
+        open_snapshot: opens a snapshot that has at least all applied entries, including the v2 store.
+        check_room: raises StoreError if there is too little free space for the given size. Blocks.
+        raises_bugs: raise unexpected errors (for the simulator) instead of stopping only the backup.
     """
 
     member: Member
@@ -83,11 +83,11 @@ class Environment:
         return self.member.config.backup_interval_s
 
     def check_encryption(self, survey: Survey) -> None:
-        """Raise BackupError if this member would add plain files to an encrypted timeline."""
+        """Raise BackupError if this member would add unencrypted files to an encrypted timeline."""
         if survey.is_encrypted and not self.archive.recipients:
             raise BackupError("the archive is encrypted: set --backup-recipient, or use another --backup-url")
 
     def has_settings_of(self, file: SegmentHeader | BaseManifest) -> bool:
-        """Return whether this member replays entries like the writer of a file, and encrypts for its keys."""
+        """Return whether a file was written with this member's release, minimum lease TTL and recipients."""
         own = (self.release, self.member.config.lease_ttl_min_s, self.archive.recipients.names)
         return own == (file.release, file.lease_ttl_min_s, file.recipients)

@@ -1,7 +1,7 @@
-"""What the archiver keeps across a restart: its timeline, and marks of the entries that are not archived.
+"""The archiver's state that survives a restart: its timeline, and the marks of unarchived entries.
 
-The write-ahead log has these entries, but neither their revisions nor their times. The notes are in the
-bucket `identity`, which is in no snapshot or hash and is flushed together with the applied index.
+The write-ahead log has these entries, but not their revisions or times. The notes are stored in the bucket
+`identity`, which is excluded from snapshots and hashes and is flushed together with the applied index.
 """
 
 from __future__ import annotations
@@ -33,15 +33,15 @@ class Place(NamedTuple):
     archived_index: int
 
     def is_in(self, timeline: Timeline) -> bool:
-        """Return whether this is that timeline. Release 0.1 uses an id again if the archive is deleted."""
+        """Return whether this place is in `timeline`. Also compares times, as release 0.1 reuses ids."""
         return (self.timeline_id, self.created_ns) == (timeline.id, timeline.created_ns)
 
 
 class Notes:
-    """Change the attributes; `save` then writes the difference.
+    """The archiver's persistent state. Assign to the attributes; `save` writes what has changed.
 
     Attributes:
-        base_index: of the newest base that was seen in the timeline of `place`; 0 if none.
+        base_index: index of the newest base seen in the timeline of `place`; 0 if there is none.
         marks: in ascending order.
     """
 

@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from etcdpy.backup.format import BaseManifest, Damage, Gap, SegmentHeader, Timeline
     from etcdpy.metrics import Family
 
-# A warning is repeated after this time. It is also the age of a change at which the backup is behind.
+# Interval between repeated warnings. Also the age of an unarchived change that triggers `backup is behind`.
 WARNING_S = 60.0
-# The times in the archive may be so far ahead of the member's clock.
+# Maximum time by which the archive's timestamps may be ahead of this member's clock.
 CLOCK_ERROR_S_MAX = 300
 
 
@@ -60,7 +60,7 @@ class Report:
             self._log.error("backup failed; restart this member to continue it", error=error)
 
     def compare_clocks(self, header: SegmentHeader) -> None:
-        """Report a segment with times in the future. Times never decrease, so later changes get them too."""
+        """Report a segment with future timestamps, which later changes would inherit."""
         ahead_s = (header.marks[-1].time_ns - self._environment.platform.unix_ns()) // NS_PER_S
         if ahead_s <= CLOCK_ERROR_S_MAX:
             self.succeeded("record times")
@@ -87,7 +87,7 @@ class Report:
 
     def found_timeline(self, survey: Survey, *, is_new: bool) -> None:
         timeline = survey.timeline
-        if timeline.reason == LOST:  # so that a restart does not end the alert
+        if timeline.reason == LOST:  # so that the alert survives a restart
             self.damage_ns = max(self.damage_ns, timeline.created_ns)
         if is_new:
             self._log.info("created a backup timeline", timeline=timeline.id, reason=timeline.reason)
@@ -117,7 +117,7 @@ class Report:
         )
 
     def base_seen(self, base: BaseManifest) -> None:
-        """Remember the damage for which any member has made a base."""
+        """Record the time of the damage that a base replaces, whichever member made the base."""
         if base.damage is not None:
             self.damage_ns = max(self.damage_ns, base.time_ns)
 
@@ -168,7 +168,7 @@ class Report:
         yield single("etcdpy_backup_last_damage_timestamp_seconds", self.damage_ns / NS_PER_S)
         yield single("etcdpy_backup_last_full_read_timestamp_seconds", self._read_ns / NS_PER_S)
         yield single("etcdpy_backup_last_gap_timestamp_seconds", self._gap_ns / NS_PER_S)
-        # Only the uploader prunes, so no other member would ever reset its count.
+        # Only the uploader prunes, so a former uploader would never reset its failure count.
         yield single("etcdpy_backup_pruning_failures", self._pruning_failures if is_uploader else 0)
         yield single("etcdpy_backup_unarchived_age_seconds", age_s)
         yield single("etcdpy_backup_uploader", int(is_uploader))

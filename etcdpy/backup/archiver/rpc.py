@@ -1,4 +1,4 @@
-"""The Backup service (etcdpy.Backup), which etcd does not have: makes a base on request."""
+"""The gRPC service etcdpy.Backup, which makes a base snapshot on request. etcd has no such service."""
 
 from __future__ import annotations
 

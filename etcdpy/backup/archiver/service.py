@@ -38,12 +38,12 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# How long a member that stops waits for its last upload.
+# How long a stopping member waits for its last upload.
 STOP_S = 2.0
-# How long it then waits for the removal of an unfinished base, if the store has answered.
+# How long a stopping member waits for an unfinished base to be removed, if the last upload did not hang.
 ABORT_S = 1.0
-# An archive on a volume of the member leaves this share of it free, but at most 1 GiB. It also leaves room
-# for the next file of the log and a copy of the database.
+# If the archive shares a volume with the member's data, it leaves this fraction of the volume free, up to 1
+# GiB. It also leaves space for the next write-ahead log file and for a copy of the database.
 FREE_SHARE = 0.25
 
 
@@ -78,7 +78,7 @@ class Backup:
         self.methods = backup_methods(runtime.api, self.archiver)
 
     async def stop(self) -> None:
-        """Upload the last changes before the member stops, if the store takes them soon."""
+        """Upload the last changes before the member stops. Wait at most `STOP_S` for the store."""
         member, finished, closed = self._member, asyncio.Event(), asyncio.Event()
         if not member.is_stopped:
             self.archiver.finish(finished.set)
@@ -128,7 +128,7 @@ def find_warnings(config: Config, archive: Archive) -> list[str]:
 
 
 class DaemonWorker:
-    """`Worker` with a thread for each job. The process does not wait for one that hangs."""
+    """A `Worker` that runs each job in a daemon thread, so a hung job does not block the exit."""
 
     def __init__(self, loop: MemberLoop) -> None:
         self._loop = loop
@@ -151,7 +151,7 @@ class DaemonWorker:
 def _check_room(config: Config, directory: Path | None, size_bytes: int) -> None:
     """Raise StoreError if writing `size_bytes` to the archive would leave the member too little space.
 
-    That can only happen if the archive's directory is on the volume of the database or of the log.
+    This can only happen if the archive is on the volume of the database or of the write-ahead log.
     """
     if directory is None:
         return

@@ -1,4 +1,4 @@
-"""Finds out where the timelines of an archive end. These functions block."""
+"""Finds the timelines of an archive and the ends of their logs. These functions block."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ if TYPE_CHECKING:
     from etcdpy.backup.archive import Archive
     from etcdpy.backup.format import Anchor, BaseManifest, SegmentHeader
 
-# With more new segments than this, a listing is quicker than reading their headers.
+# With more new segments than this, one listing is faster than reading their headers in turn.
 FOLLOWED_MAX = 16
 
 
 @dataclass(frozen=True, slots=True)
 class End:
-    """The entry behind which a log continues. `header` is None at its beginning and behind a gap."""
+    """The entry after which a log continues. `header` is None at the start of the log and after a gap."""
 
     index: int
     term: int
@@ -60,7 +60,7 @@ class Survey:
 
     @property
     def is_encrypted(self) -> bool:
-        """Whether the last segment or the newest base is."""
+        """Whether the last segment or the newest base is encrypted."""
         return any(file is not None and file.recipients for file in (self.end.header, self.base))
 
     @classmethod
@@ -75,10 +75,10 @@ class Listing:
     """The timelines of an archive.
 
     Attributes:
-        own: those of the member's cluster id, the latest start first.
-        claims: its locks for beginning one.
-        free_id: the id of the next lock. Members that see the same timelines get the same one.
-        all: the readable ones of all clusters, without locks.
+        own: the timelines with the member's cluster id, highest start index first.
+        claims: this cluster's claims, which are the locks for creating a timeline.
+        free_id: the id for the next claim. Members that see the same timelines derive the same id.
+        all: the readable timelines of all clusters, excluding claims.
     """
 
     own: list[Timeline]
@@ -109,7 +109,7 @@ def find_timelines(archive: Archive, cluster_id: int, expected: Iterable[str]) -
 
 
 def has_encrypted_base(archive: Archive, timelines: Iterable[Timeline]) -> bool:
-    """Return whether the newest base of one of some timelines is encrypted."""
+    """Return whether the newest base of any of the timelines is encrypted."""
     for timeline in timelines:
         with suppress(NewerFormatError):
             if (base := _newest_base(archive, timeline.id, None)) is not None and base.recipients:
@@ -118,17 +118,18 @@ def has_encrypted_base(archive: Archive, timelines: Iterable[Timeline]) -> bool:
 
 
 def look(archive: Archive, known: Survey, *, lists: bool) -> Survey | None:
-    """Return what has become of a timeline, or None if it was removed or cannot be continued.
+    """Return the current state of a timeline, or None if it was removed or cannot be continued.
 
     Args:
-        lists: also find new bases and segments behind a gap. Stores charge ten times as much for that.
+        lists: use listings to also find new bases and segments after a gap. A listing costs ten times as much
+            as a read.
     """
     try:
         if archive.read_timeline(known.timeline.id) != known.timeline:
             return None
         header = known.end.header
         if header is not None and archive.find_header(known.timeline.id, header.first_index) != header:
-            # It was pruned, or the archive was replaced by an older copy.
+            # The last known segment was pruned, or the archive was replaced by an older copy.
             found = _list(archive, Survey.of_new(known.timeline))
             return found if found.end.index > known.end.index else None
         end = None if lists else _follow(archive, known.timeline.id, known.end)
@@ -138,15 +139,15 @@ def look(archive: Archive, known: Survey, *, lists: bool) -> Survey | None:
 
 
 def _read_timeline(archive: Archive, timeline_id: str, *, lists: bool = True) -> Timeline | bool:
-    """Return a timeline, or else whether its id is taken.
+    """Return the timeline, or, if it is unreadable, whether its id is taken.
 
     Args:
-        lists: look for other files if its own one is missing.
+        lists: if `timeline.json` is missing, list the folder for other files.
     """
     try:
         return archive.read_timeline(timeline_id)
     except MissingError:
-        # A folder without files may be the one that another member is creating.
+        # An empty folder may belong to a timeline that another member is creating.
         if not lists or not (archive.base_indexes(timeline_id) or any(archive.segment_indexes(timeline_id))):
             return False
         return _read_timeline(archive, timeline_id, lists=False) or True
@@ -176,7 +177,7 @@ def _list(archive: Archive, known: Survey) -> Survey:
 
 
 def _newest_base(archive: Archive, timeline_id: str, known: BaseManifest | None) -> BaseManifest | None:
-    """Return the newest readable manifest. The listing may lack a `known` one."""
+    """Return the newest readable manifest. `known` is also tried, because the listing may lag."""
     for index in sorted(
         {*archive.base_indexes(timeline_id), *([known.index] if known else [])}, reverse=True
     ):

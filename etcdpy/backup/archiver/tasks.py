@@ -1,4 +1,4 @@
-"""Runs coroutines that wait for a member's callbacks. They need no asyncio, which the simulator lacks."""
+"""Runs coroutines that await a member's callbacks. asyncio is not used, because the simulator lacks it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 class Callback(Generic[T]):
-    """Awaits an operation. `start` receives the function to call with its result or its error."""
+    """An awaitable operation. `start` receives a callback, which takes the result and the error."""
 
     def __init__(self, start: Callable[[Callable[[T | None, Exception | None], None]], object]) -> None:
         self.start = start
@@ -30,10 +30,10 @@ def in_thread(worker: Worker, job: Callable[[], T]) -> Callback[T]:
 
 
 class Guard:
-    """Runs the archiver's work on the event loop. After an unexpected error it runs nothing any more.
+    """Runs the archiver's work on the event loop, and skips all work after an unexpected error.
 
     Args:
-        on_error: receives that error.
+        on_error: called with that error.
     """
 
     def __init__(self, on_error: Callable[[Exception], None]) -> None:
@@ -50,7 +50,7 @@ class Guard:
 
 
 class Task:
-    """Runs one coroutine at a time. It is not continued after the member has stopped."""
+    """Runs one coroutine at a time. The coroutine is not resumed after the member has stopped."""
 
     def __init__(self, member: Member, guard: Guard) -> None:
         self._member = member

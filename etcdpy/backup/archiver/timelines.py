@@ -1,11 +1,12 @@
-"""Finds the timeline of this member's history in the archive, or begins one.
+"""Finds the timeline of this member's history in the archive, or creates one.
 
-The cluster id does not identify a history: a cluster that was restored with the same flags has the same id,
-and so has a copy of a data directory. So the end of a timeline is compared with the member's log.
+The cluster id does not identify a history: a cluster restored with the same flags has the same id, and so
+does a copy of a data directory. The end of each timeline is therefore compared with the member's log.
 
-A new timeline has a random id. So that a cluster begins only one, a member first creates a *claim*: an empty
-timeline under the id that all members derive from the listing. Release 0.1 creates its timelines under that
-id, so either it wins, or it cannot compare the claim with its log and waits for the real timeline.
+A new timeline has a random id. To ensure that a cluster creates only one, a member first creates a *claim*:
+an empty timeline under an id that all members derive from the listing. A member of release 0.1 creates its
+real timeline under that same id. It either wins the race, or finds a claim that it cannot compare with its
+log and waits for the real timeline.
 """
 
 from __future__ import annotations
@@ -37,18 +38,20 @@ FORCED = "--force-new-cluster"
 DIFFERENT = "the cluster's log does not continue an earlier timeline"
 RESTORED = "a restore"
 LOST = "the earlier timeline was missing or damaged"
-# A claim outlives the creation by this time, for a member of release 0.1 that has listed the archive before.
+# A claim is kept this long after the timeline exists, to stop a member of release 0.1 with an outdated
+# listing.
 CLAIM_S = 3.0
-# How long a member waits for the timeline of another one's claim. That member may have died.
+# How long a member waits for the timeline that another member has claimed. That member may have crashed.
 CLAIM_WAIT_S = 30.0
-# Intervals for which a member that cannot compare a timeline waits for another member to continue it.
+# Number of upload intervals that a member waits for a peer to extend a timeline that it cannot compare with
+# its log.
 UNCERTAIN_INTERVALS = 4
-# The wait is longer by this factor while the timeline grows: the other member may be uploading a backlog.
+# The wait may be longer by this factor while the timeline grows, because the peer may be uploading a backlog.
 MOVING_FACTOR = 10
 
 
 class ClaimPending(NotReady):
-    """Another member is creating the timeline. That takes a moment, whatever the interval is."""
+    """Another member is creating the timeline. Retry soon, regardless of the upload interval."""
 
 
 class Timelines:
@@ -68,14 +71,15 @@ class Timelines:
         self.created: Timeline | None = None
         self.has_seen_encryption = False
         self.release_at = math.inf
-        self._claim: Timeline | None = None  # the one that this member has tried to create
-        self._claims: list[Timeline] = []  # those in the last listing
+        self._claim: Timeline | None = None  # the claim that this member has tried to create
+        self._claims: list[Timeline] = []  # the claims in the last listing
         self._claims_seen_at: dict[Timeline, float] = {}
         self._lost_id = ""  # the timeline that was reported as missing
         self._was_alone = len(member.state.membership.members) == 1
         self._is_forced = member.config.force_new_cluster
         self._is_probed = self._is_creating = False
-        # The ends that could not be compared, since when they are the same, and the first such time.
+        # End indexes of the timelines that cannot be compared, when they last changed, and when the wait
+        # began.
         self._uncertain: tuple[list[int], float, float] | None = None
 
     async def find(self, known: Survey | None, start: End | None) -> Survey:
@@ -83,9 +87,9 @@ class Timelines:
 
         Args:
             known: the timeline that the member has used so far.
-            start: where a new timeline begins; by default behind the last applied entry.
+            start: where a new timeline would begin; by default after the last applied entry.
         """
-        for _ in range(3):  # before the claim, with it, and with the new timeline
+        for _ in range(3):  # list before the claim, after the claim, and after the timeline
             listing = await self._list()
             found, uncertain = await self._compare(listing.own, known)
             if found is not None:
@@ -99,15 +103,15 @@ class Timelines:
         raise NotReady
 
     async def release_claims(self) -> None:
-        """Delete the claims that are obsolete. If the store refuses, they only delay the next timeline."""
+        """Delete obsolete claims. Errors are ignored: a leftover claim only delays the next timeline."""
         claims, self._claims, self.release_at = self._claims, [], math.inf
         await in_thread(self._environment.worker, partial(_delete, self._environment.archive, claims))
 
     async def is_own(self, found: Survey, before: Survey | None) -> bool | None:
-        """Return whether a timeline has this member's history; None if its log is too short to tell.
+        """Return whether a timeline has this member's history; None if its log is too short to decide.
 
         Args:
-            before: an earlier state of the timeline, which had this history.
+            before: an earlier state of the timeline that is known to have this history.
         """
         ends = [found.end]
         if found.base is not None and found.base.index > found.end.index:
@@ -119,7 +123,7 @@ class Timelines:
         place = self._backlog.notes.place
         was_own = found.timeline == self.created
         if place is not None and place.is_in(found.timeline):
-            # A copy of a data directory has the notes too, so they say nothing about what came later.
+            # A copied data directory has the same notes, so they prove nothing about later entries.
             was_own |= before is not None or ends[-1].index <= place.archived_index
         return True if True in verdicts or was_own else None
 
@@ -150,7 +154,7 @@ class Timelines:
     async def _compare(
         self, timelines: list[Timeline], known: Survey | None
     ) -> tuple[Survey | None, list[int]]:
-        """Return the first timeline of this history, and the ends of those that cannot be compared."""
+        """Return the first timeline of this history, and the end indexes of undecided timelines."""
         environment, place = self._environment, self._backlog.notes.place
         uncertain: list[int] = []
         for timeline in timelines:
@@ -171,14 +175,15 @@ class Timelines:
         return None, uncertain
 
     async def _has(self, end: End, compared: int) -> bool | None:
-        """Return whether the member's log has the entry at which a file ends; None if it cannot tell.
+        """Return whether the member's log has the last entry of a file; None if that cannot be decided.
 
         Args:
-            compared: up to this index the timeline is known to be the member's, so that proves nothing new.
+            compared: the timeline is known to match up to this index, so an earlier anchor proves nothing.
         """
         backlog = self._backlog
         if end.index > backlog.last_index:
-            # Whatever a member of this cluster has archived is committed.
+            # Archived entries are committed, so after a linearizable read this member has all of its
+            # cluster's.
             await Callback(self._catch_up)
             backlog.add_applied()
             if self._member.applied_index > backlog.last_index:
@@ -199,16 +204,17 @@ class Timelines:
     def _is_left_by_force(self, timeline: Timeline) -> bool:
         """Return whether `--force-new-cluster` forbids this member to continue a timeline.
 
-        The members that the flag has removed may still write to it. A timeline that was begun for the flag is
-        allowed, because the flag is often still set at later starts.
+        The members that the flag has removed may still write to the timeline. A timeline created because of
+        the flag is allowed, since the flag is often still set at later starts.
         """
         is_new = timeline == self.created or (self._was_alone and timeline.reason == FORCED)
         return self._is_forced and not is_new
 
     def _is_before_own(self, timeline: Timeline) -> bool:
-        """Return whether a timeline is older than the one that this member has last used.
+        """Return whether a timeline is older than the timeline that this member last used.
 
-        The cluster has left it, so there is no need to wait for another member to continue it.
+        The cluster has abandoned such a timeline, so there is no need to wait for another member to extend
+        it.
         """
         place = self._backlog.notes.place
         return place is not None and timeline.created_ns < place.created_ns
@@ -224,8 +230,8 @@ class Timelines:
     def _wait_for_others(self, ends: list[int]) -> None:
         """Raise NotReady for a while if there are timelines that this member cannot compare with its log.
 
-        A member that has joined with a snapshot has none of their entries. If one of them is its cluster's,
-        another member will soon archive an entry that both have.
+        A member that joined from a snapshot has none of their entries. If one of the timelines belongs to its
+        cluster, a peer will soon archive an entry that this member also has.
 
         Args:
             ends: the last indexes of these timelines.
@@ -247,10 +253,10 @@ class Timelines:
             self._report.timeline_missing(timeline_id)
 
     async def _create(self, listing: Listing, start: End | None) -> None:
-        """Create the claim, or the timeline if this member has the claim or is alone."""
+        """Create the timeline if this member holds the claim or has no peers. Otherwise create the claim."""
         environment, member = self._environment, self._member
         await self.probe()
-        # An attempt that has failed may still arrive.
+        # A request that failed may still take effect, so a retry uses the same timeline.
         if self.created is None or not self._is_creating:
             await self._inherit_retention(listing.all)
             self.created, self._is_creating = self._new_timeline(listing, start), True

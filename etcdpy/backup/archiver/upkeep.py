@@ -1,4 +1,4 @@
-"""Decides when the uploader makes a base and when it prunes. Both run beside the upload of segments."""
+"""Decides when the uploader makes a base and when it prunes. Both run concurrently with segment uploads."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ if TYPE_CHECKING:
 
 BASE_S = 24 * 3600.0
 PRUNE_S = 3600.0
-# A base is due when the entries since the last one exceed its size by this factor.
+# A base is due when the log since the last base is this many times as large as that base.
 LOG_FACTOR = 2
-# Intervals between two bases of one member, unless nothing can be restored without the second.
+# Minimum number of upload intervals between two routine bases of one member.
 BASE_PAUSE = 12
-# The pause after a failed base doubles from one interval up to this.
+# Maximum backoff after a failed base. The backoff starts at one upload interval and doubles.
 RETRY_S_MAX = 300.0
-# Requests that wait for the next base, which serves them all. Their callers may have gone.
+# Maximum number of requests that wait for the next base. Their callers may have disconnected.
 REQUESTS_MAX = 64
 # If the wall clock jumps ahead by more than `JUMP_S_MAX`, pruning ignores that for `JUMP_IGNORED_S`.
 JUMP_S_MAX = 60
@@ -41,7 +41,7 @@ JUMP_IGNORED_S = 24 * 3600.0
 
 
 class Upkeep:
-    """The bases and the pruning of one member.
+    """Schedules one member's base snapshots and pruning.
 
     Args:
         on_base: called after a base was made, with the gap that it closes.
@@ -68,11 +68,12 @@ class Upkeep:
         self._retry_at = self._next_base_at = self._prune_at = -math.inf
         self._retry_s = 0.0
         self._needs_new_index = False  # a damaged manifest may occupy the name of the last attempt
-        self._pruned_base = ""  # the newest base, if nothing more can be pruned until there is another
-        # Sums over the segments that this member has seen.
+        self._pruned_base = ""  # name of the newest base, if pruning is finished until the next base
+        # Totals over the segments that this member has seen, for the average size of an entry.
         self._entries = self._entry_bytes = 0
         self._other_settings_index = 0
-        # The wall clock and the member's clock when they last agreed, and since when the first is ahead.
+        # The last readings of the wall clock and the member's clock that agreed, and when the wall clock
+        # jumped ahead.
         self._agreed = environment.platform.unix_ns(), member.clock()
         self._jumped_at = math.inf
 
@@ -85,7 +86,7 @@ class Upkeep:
         return bool(self._requests)
 
     def tick(self, survey: Survey, last_index: int, damage: Damage | None) -> None:
-        """Do the work of the uploader."""
+        """Start a base or pruning if either is due. Only the uploader calls this."""
         now = self._member.clock()
         if damage is not None:
             self.repair(survey, damage)
@@ -116,7 +117,7 @@ class Upkeep:
             self._base_task.start(self._make_base(survey, "a damaged file", damage=damage))
 
     def request(self, done: BaseCallback) -> None:
-        """Make a base that begins after this call, on any member. `done` receives it or the error."""
+        """Queue a request for a new base, on any member. `done` receives the manifest or the error."""
         if len(self._requests) >= REQUESTS_MAX:
             done(BackupError("too many requests are waiting for a base; the store may be hung"))
         else:
@@ -140,7 +141,7 @@ class Upkeep:
 
     @property
     def _base_s(self) -> float:
-        """The time between two bases. A short retention needs them more often, or nothing is pruned."""
+        """The interval between bases. A short retention shortens it, because pruning needs a newer base."""
         return min(BASE_S, max(self._notes.settings.retention_s, BASE_PAUSE * self._environment.interval_s))
 
     def _reason_for_base(self, survey: Survey, last_index: int) -> str:
@@ -150,7 +151,7 @@ class Upkeep:
         if last_index <= base.index or self._member.clock() < self._next_base_at:
             return ""
         if self._member.state.alarms.is_active(CORRUPT):
-            return ""  # it could be this member whose data is wrong
+            return ""  # this member's data may be the corrupt copy
         if not environment.has_settings_of(base) or self._other_settings_index > base.index:
             return "another release, minimum lease TTL or recipient"
         entries = survey.end.index - base.index
@@ -196,7 +197,7 @@ class Upkeep:
             done(base)
 
     def _trusted_ns(self) -> int:
-        """Return the wall clock's time, less any jump ahead of the last day, which would age all files."""
+        """Return the wall-clock time for pruning. Ignore a forward jump for a day: it ages all files."""
         now_ns, now = self._environment.platform.unix_ns(), self._member.clock()
         expected_ns = self._agreed[0] + int((now - self._agreed[1]) * NS_PER_S)
         if now_ns - expected_ns > JUMP_S_MAX * NS_PER_S and now - self._jumped_at < JUMP_IGNORED_S:

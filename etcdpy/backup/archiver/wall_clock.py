@@ -1,4 +1,4 @@
-"""Notices when the wall clock is set back, so that the archive can say which of its times are wrong."""
+"""Detects when the wall clock is set back, so that the archive can record which timestamps are unreliable."""
 
 from __future__ import annotations
 
@@ -23,7 +23,8 @@ class WallClock:
         self._platform = platform
         self.uncertain_times: tuple[Period, ...] = ()
         self._unix_ns, self._clock_ns = platform.unix_ns(), int(platform.boot_clock() * NS_PER_S)
-        # If the clock is ahead, it has been so since the start or since these jumps: (time, size).
+        # A clock that is ahead has been ahead since startup, or since one of these forward jumps: (time,
+        # size).
         self._started_ns = self._unix_ns
         self._jumps: list[tuple[int, int]] = []
 
