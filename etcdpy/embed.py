@@ -506,13 +506,15 @@ def run(config: Config, log: Logger, root_password: str = "") -> int:
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
     gc.enable()
-    received = process.run(_run(config, log, root_password))
-    if isinstance(received, signal.Signals):
-        return process.end_by(received)
-    return EXIT_REMOVED if isinstance(received, PermanentlyRemoved) else EXIT_FAILURE
+    result = process.run(_run(config, log, root_password))
+    return process.end_by(result) if isinstance(result, signal.Signals) else result
 
 
-async def _run(config: Config, log: Logger, root_password: str) -> signal.Signals | Exception:
+def _exit_status(error: Exception) -> int:
+    return EXIT_REMOVED if isinstance(error, PermanentlyRemoved) else EXIT_FAILURE
+
+
+async def _run(config: Config, log: Logger, root_password: str) -> signal.Signals | int:
     loop = asyncio.get_running_loop()
     faults = ExceptionHandler(log)
     loop.set_exception_handler(faults)
@@ -528,7 +530,7 @@ async def _run(config: Config, log: Logger, root_password: str) -> signal.Signal
         server = starting.result()
     except StartError as error:
         log.error("failed to start etcd", error=error_text(error))
-        return error
+        return _exit_status(error)
     faults.member = server.member
     if not server.failed.done():
         process.notify_init(log)
@@ -547,7 +549,7 @@ async def _run(config: Config, log: Logger, root_password: str) -> signal.Signal
     log.info("closing etcd server", **identity)
     await server.stop()
     log.info("closed etcd server", **identity)
-    return signalled.result() if signalled.done() else server.failed.result()
+    return signalled.result() if signalled.done() else _exit_status(server.failed.result())
 
 
 def _peer_tls(config: Config, log: Logger) -> PeerTls | None:

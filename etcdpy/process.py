@@ -31,8 +31,8 @@ THREADS_WAIT_S = 3.0
 def run(program: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on a new event loop (uvloop, if it is installed).
 
-    If a thread still hangs after the coroutine finishes, force the process to exit: with the signal that the
-    coroutine returned, or otherwise with status 1.
+    If a thread still hangs after the coroutine finishes, force the process to exit: with the signal or the
+    exit status that the coroutine returned, or otherwise with status 1.
     """
     queue_standard_error()
     try:
@@ -61,7 +61,8 @@ def _exit_now(result: object) -> None:
     flush_all()
     if isinstance(result, signal.Signals):
         os.kill(os.getpid(), result)
-    os._exit(0 if isinstance(result, signal.Signals) else 1)
+        result = 0  # PID 1 survives the signal
+    os._exit(result if isinstance(result, int) else 1)
 
 
 def stop_signal() -> asyncio.Future[signal.Signals]:

@@ -168,8 +168,9 @@ def test_a_proxy_whose_standard_error_is_never_read_retries_failed_handshakes(tm
                 proxy.kill()
 
 
-def test_a_hung_thread_and_a_blocked_traceback_do_not_prevent_the_exit():
-    script = """if True:
+@pytest.mark.parametrize(("result", "status"), [("signal.SIGTERM", -signal.SIGTERM), ("0", 0)])
+def test_a_hung_thread_and_a_blocked_traceback_do_not_prevent_the_exit(result, status):
+    script = f"""if True:
         import asyncio, signal, sys, threading
         from etcdpy import process
         from etcdpy.logs import line_queue
@@ -178,13 +179,13 @@ def test_a_hung_thread_and_a_blocked_traceback_do_not_prevent_the_exit():
             process.stop_signal()
             print("a traceback", file=sys.stderr)
             asyncio.get_running_loop().run_in_executor(None, threading.Event().wait)
-            return signal.SIGTERM
+            return {result}
         process.run(serve())
     """
     reader, writer = full_pipe()
     with open(reader), open(writer, "wb"):
         ended = subprocess.run([sys.executable, "-c", script], stderr=writer, timeout=30, check=False)
-    assert ended.returncode == -signal.SIGTERM
+    assert ended.returncode == status
 
 
 def test_the_notice_to_systemd_does_not_wait_for_its_queue(monkeypatch, tmp_path):
