@@ -115,6 +115,7 @@ def test_any_form_is_parsed_or_raises_v2_error() -> None:
     rng = random.Random(7)
     names = ("value", "ttl", "dir", "prevExist", "prevIndex", "prevValue", "refresh", "wait", "recursive")
     values = ("", "1", "true", "-1", "9" * 40, "%zz", "a;b", "\u0663", "1e3", "+1", " 1", "%C3%28", "&", "=")
+    values += ("0" * 30 + "9" * 25, "0" * 5000)
     parsed_count = 0
     for _ in range(3000):
         fields = (f"{rng.choice(names)}={rng.choice(values)}" for _ in range(rng.randrange(4)))

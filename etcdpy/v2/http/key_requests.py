@@ -104,9 +104,10 @@ class _Fields:
         text = self._values.get(name)
         if text is None:
             return 0
-        if not (text.isascii() and text.isdigit()) or int(text[:30]) > UINT64_MAX:
+        digits = text.lstrip("0")[:30] or "0"  # enough to exceed the maximum; `int` refuses thousands
+        if not (text.isascii() and text.isdigit()) or int(digits) > UINT64_MAX:
             raise V2Error(code, f'invalid value for "{name}"')
-        return int(text)
+        return int(digits)
 
     def boolean(self, name: str, *, quoted: bool = True) -> bool:
         text = self._values.get(name)
