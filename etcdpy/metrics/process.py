@@ -71,7 +71,11 @@ def process_families() -> Iterator[Family]:
 def _network_bytes() -> tuple[int, int]:
     """Return the bytes received and sent in the network namespace. Linux has no per-process counters."""
     names: list[str] = []
-    for line in (_PROC / "net/netstat").read_text().splitlines():
+    try:
+        lines = (_PROC / "net/netstat").read_text().splitlines()
+    except OSError:  # some sandboxes have only a part of /proc
+        return 0, 0
+    for line in lines:
         fields = line.split()
         if fields[0] != "IpExt:":
             continue
