@@ -11,7 +11,7 @@ from etcdpy.client import Client
 from tests.support.programs import Kind, clean_environment
 from tests.support.server import Server
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
 
 SIMULATE = (sys.executable, str(Path(__file__).parent / "support" / "other_systems.py"))
 PROGRAM = """

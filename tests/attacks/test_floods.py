@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
     from tests.rpc.listening import GrpcPeer
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
 
 RANGE = "/etcdserverpb.KV/Range"
 LAST_PING = b"the last"

@@ -15,7 +15,7 @@ from etcdpy.wal.segment import list_segments
 from tests.backup.simulated import ArchivedCluster
 from tests.support.groups import sized
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.patches, pytest.mark.lengthy]  # the simulator replaces the disk
 
 LOSS_S_MAX = 10.0
 LITTLE_MEMORY = Limits(segment_bytes=3000, memory_bytes_max=3000)

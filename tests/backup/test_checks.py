@@ -20,7 +20,7 @@ from tests.backup.archives import History
 from tests.backup.simulated import ArchivedCluster
 from tests.support.groups import sized
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.patches, pytest.mark.lengthy]  # the simulator replaces the disk
 
 CHECK_S = 10.0  # stands for the hour
 INTERVAL_S = 0.5

@@ -15,7 +15,7 @@ from tests.support.scrape import scrape
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
 PRIVATE, PUBLIC = generate_identity()
 ENCRYPTED = f"--backup-recipient={PUBLIC}"
 

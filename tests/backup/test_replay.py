@@ -27,6 +27,8 @@ from etcdpy.utl.backup.outcome import contents_of
 from etcdpy.v2.extension import store_of
 from tests.backup.recording import Content, record
 
+pytestmark = pytest.mark.lengthy
+
 
 @pytest.fixture
 def state(tmp_path):

@@ -14,6 +14,8 @@ from tests.support.groups import sized
 from tests.utl.conftest import Utl
 from tests.utl.test_utl_interruption import SCRIPT
 
+pytestmark = pytest.mark.lengthy
+
 SIGNALS = (signal.SIGKILL, signal.SIGINT, signal.SIGTERM, signal.SIGKILL, signal.SIGHUP)
 
 

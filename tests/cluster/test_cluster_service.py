@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
 
 
 @pytest.fixture(scope="module")

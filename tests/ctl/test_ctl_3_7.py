@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.lengthy]
 
 SECONDS_MAX = 30.0
 

@@ -28,6 +28,8 @@ from tests.support.waiting import SECONDS_MAX, eventually
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+pytestmark = pytest.mark.lengthy
+
 # What a member keeps, up to a limit: the raft log, the v2 history, tokens, hashes and parsed headers.
 KEPT = {"Entry", "Event", "NodeView", "AuthInfo", "CompactionHash", "Route"}
 # Pools and timers hold a few objects. A round has about 100 connections and 200 calls for each member, and

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
     from tests.interop_clients.endpoints import Endpoint
 
+pytestmark = pytest.mark.lengthy
+
 NPM_PACKAGE = "etcd3@1.1.2"
 
 

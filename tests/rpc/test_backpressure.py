@@ -34,6 +34,8 @@ from tests.rpc.test_client_attacks import connect_with_small_buffer, connections
 from tests.rpc.test_gateway import HttpPeer, b64
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.lengthy
+
 KIB, MIB = 1 << 10, 1 << 20
 RANGE, RANGE_STREAM, PUT, TXN = (f"/etcdserverpb.KV/{one}" for one in ("Range", "RangeStream", "Put", "Txn"))
 LIMIT = 16 * MIB

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from etcdpy.rpc.port.listeners import Listeners
     from tests.rpc.fakes import FakeMember
 
+pytestmark = pytest.mark.lengthy
+
 MIB = 1024 * 1024
 RANGE = "/etcdserverpb.KV/Range"
 

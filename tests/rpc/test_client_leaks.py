@@ -34,6 +34,8 @@ if TYPE_CHECKING:
     from etcdpy.rpc.port.listeners import Listeners
     from tests.rpc.fakes import FakeMember
 
+pytestmark = pytest.mark.lengthy
+
 RANGE = "/etcdserverpb.KV/Range"
 REVOKE = "/etcdserverpb.Lease/LeaseRevoke"
 KEEP_ALIVE = "/etcdserverpb.Lease/LeaseKeepAlive"

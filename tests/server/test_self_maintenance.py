@@ -13,7 +13,7 @@ from etcdpy.server.space.own_alarm import Cause
 from etcdpy.server.space.reports import SpaceReport
 from tests.server.space_cluster import SpaceCluster, count, logged
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.patches, pytest.mark.lengthy]  # the simulator replaces the disk
 
 QUOTA = 100_000
 VALUE = bytes(1000)

@@ -10,6 +10,9 @@ another program, or root. A test without the marker fails if it asks for such a 
 | `-m "not slow"`   | yes         | yes          |                    |
 | `-m slow`         |             |              | yes                |
 
+A run without `-m`, `-k` or a path, which is README's command, also leaves out the first group's
+`lengthy` files. `-m lengthy` runs only those.
+
 Some tests have two sizes (`sized`): `-m slow` runs their full size, all other options a smaller one.
 """
 
@@ -111,6 +114,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         _deselect(config, items, "slow")
         if "external" not in named:
             _deselect(config, items, "external")
+    if _is_quick_run(config):
+        _deselect(config, items, "lengthy")
     if is_compiled():
         _deselect(config, items, "patches")
 
@@ -140,7 +145,14 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
     for (file, reason), count in sorted(skipped.items()):
         terminalreporter.write_line(f"Skipped in {file} ({count}): {reason}")
     if not config.getoption("markexpr"):
-        terminalreporter.write_line("Not selected: -m external (tests that need other programs), -m slow")
+        lengthy = "-m lengthy, " if _is_quick_run(config) else ""
+        terminalreporter.write_line(
+            f"Not selected: {lengthy}-m external (tests that need other programs), -m slow"
+        )
+
+
+def _is_quick_run(config: pytest.Config) -> bool:
+    return not any(config.getoption(name) for name in ("markexpr", "keyword", "file_or_dir"))
 
 
 def _uses_external_fixture(item: pytest.Item) -> bool:

@@ -34,7 +34,7 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> Generator[None, int, int]:
     """Let `-n auto` start more workers than there are processors for the first group."""
     workers = yield
-    is_chosen = config.getoption("markexpr") or "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ
+    is_chosen = not _is_first_group(config) or "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ
     return workers if is_chosen else workers + WAITING_WORKERS
 
 
@@ -64,9 +64,13 @@ def pytest_make_collect_report(
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if hasattr(config, "workerinput") and not config.getoption("markexpr"):
+    if hasattr(config, "workerinput") and _is_first_group(config):
         places = spread_files(dict.fromkeys(item.path for item in items))
         items.sort(key=lambda item: places[item.path])
+
+
+def _is_first_group(config: pytest.Config) -> bool:
+    return config.getoption("markexpr") in ("", "lengthy")
 
 
 def spread_files(files: Collection[Path]) -> dict[Path, tuple[float, int]]:

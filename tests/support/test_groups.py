@@ -8,6 +8,8 @@ import pytest
 from tests.support.groups import installed_program
 from tests.support.programs import reference_kind
 
+pytestmark = pytest.mark.lengthy
+
 TESTS = """
 import pytest
 from tests.support.groups import needs, sized
@@ -29,6 +31,9 @@ def test_condition(): ...
 @pytest.mark.parametrize("size", [sized(1, 9)])
 def test_size(size): ...
 
+@pytest.mark.lengthy
+def test_lengthy(): ...
+
 @pytest.mark.slow
 def test_long(): ...
 
@@ -41,20 +46,22 @@ SECOND = {"test_fixture", "test_either[reference]", "test_condition"}
 
 
 @pytest.mark.parametrize(
-    ("expression", "expected"),
+    ("arguments", "expected"),
     [
-        ("", FIRST),
-        ("external", SECOND),
-        ("not slow", FIRST | SECOND),
-        ("slow", {"test_size[9]", "test_long", "test_long_external"}),
+        ([], FIRST),
+        (["."], {*FIRST, "test_lengthy"}),
+        (["-m", "lengthy"], {"test_lengthy"}),
+        (["-m", "external"], SECOND),
+        (["-m", "not slow"], {*FIRST, "test_lengthy", *SECOND}),
+        (["-m", "slow"], {"test_size[9]", "test_long", "test_long_external"}),
     ],
 )
-def test_option_selects_its_groups(tmp_path, pytestconfig, monkeypatch, expression, expected):
+def test_option_selects_its_groups(tmp_path, pytestconfig, monkeypatch, arguments, expected):
     (tmp_path / "test_some.py").write_text(TESTS)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n slow\n sized\n external\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n slow\n sized\n external\n lengthy\n")
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     monkeypatch.setenv("PYTHONPATH", str(pytestconfig.rootpath), prepend=":")
-    command = [sys.executable, "-m", "pytest", "-v", "-p", "tests.support.groups", "-m", expression]
+    command = [sys.executable, "-m", "pytest", "-v", "-p", "tests.support.groups", *arguments]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
     lines = done.stdout.splitlines()
     assert {line.split()[0].partition("::")[2] for line in lines if "::" in line} == expected

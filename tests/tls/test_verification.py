@@ -18,6 +18,8 @@ from tests.tls import table
 from tests.tls.handshakes import handshake, presenting
 from tests.tls.table import ACCEPTED, REFUSED, TOLERATED
 
+pytestmark = pytest.mark.lengthy
+
 PLAIN = "cfssl: ECDSA"
 VERSIONS = [ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.TLSv1_2]
 

@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+pytestmark = pytest.mark.lengthy
+
 START = SnapshotRecord()
 SEGMENT_BYTES = 8192
 CONF_STATE = raft_pb2.ConfState(voters=[1, 2, 3], auto_leave=False).SerializeToString()
