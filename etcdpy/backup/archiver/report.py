@@ -90,9 +90,9 @@ class Report:
         if timeline.reason == LOST:  # so that the alert survives a restart
             self.damage_ns = max(self.damage_ns, timeline.created_ns)
         if is_new:
-            self._log.info("created a backup timeline", timeline=timeline.id, reason=timeline.reason)
+            self._log.info("began a timeline of the backup", timeline=timeline.id, reason=timeline.reason)
         else:
-            self._log.info("found the backup timeline", timeline=timeline.id, index=survey.end.index)
+            self._log.info("found the timeline of the backup", timeline=timeline.id, index=survey.end.index)
 
     def checked(self, *, has_read_all: bool) -> None:
         self.succeeded("check the archive")
