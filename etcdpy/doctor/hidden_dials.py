@@ -41,11 +41,14 @@ def add_hidden_dials(visits: list[Visit]) -> None:
             return
         time.sleep(window_s)
         before, ends = after, list({visit for dial in dials for visit in dial})
-        after = dict(zip(ends, threads.map_at_once(_fetch_metrics, ends), strict=True))
+        fetched = zip(ends, threads.map_at_once(_fetch_metrics, ends), strict=True)
+        after = {visit: metrics for visit, metrics in fetched if metrics}
         pending = []
         for one, peer in dials:
+            if one not in after or peer not in after:
+                continue
             own_id, peer_id = one.contact.member_id, peer.contact.member_id
-            # Etcd has sent a message meanwhile, which sets its flag again
+            # etcd sets its flag again as soon as it sends a message to the peer.
             if peer_id in after[one].connected_peers:
                 _add_peer(one, peer_id)
             elif not _has_sent(before[peer], after[peer], own_id) or _has_sent(
@@ -64,12 +67,11 @@ def _may_be_hidden(own: Metrics, peer: Metrics) -> bool:
     return not own.is_etcdpy and not is_reported and own.member_id in peer.sent_bytes
 
 
-def _fetch_metrics(visit: Visit) -> Metrics:
-    """Return the member's current metrics, or the previously collected metrics if the request fails."""
+def _fetch_metrics(visit: Visit) -> Metrics | None:
+    """Return the member's current metrics; None on failure, because stale counters would confirm a dial."""
     assert visit.source is not None
     metrics = visit.source.with_details(visit.contact).metrics
-    assert metrics is not None
-    return metrics
+    return None if metrics is visit.contact.metrics else metrics
 
 
 def _has_sent(before: Metrics, after: Metrics, peer_id: int) -> bool:

@@ -13,7 +13,9 @@ HEALTHY_S, FAILING_S = 30, 5
 HEARTBEAT_S = 5 / 3
 
 
-def examine(monkeypatch, *, started_s, peer_writes, etcd_writes, probe_periods_s, is_etcdpy=False):
+def examine(
+    monkeypatch, *, started_s, peer_writes, etcd_writes, probe_periods_s, is_etcdpy=False, responds_s=60
+):
     """Return whether member 1 is found to reach member 2, and how long that took. Both report no link."""
     clock = SimpleNamespace(now=started_s)
     clock.sleep = lambda seconds: setattr(clock, "now", clock.now + seconds)
@@ -21,6 +23,8 @@ def examine(monkeypatch, *, started_s, peer_writes, etcd_writes, probe_periods_s
 
     def visit(own_id, peer_id, writes, is_etcdpy):
         def with_details(contact):
+            if own_id == 1 and clock.now > started_s + responds_s:
+                return replace(contact, metrics_problem="timed out")
             probes = sum(int((clock.now + 5 * n) // period_s) for n, period_s in enumerate(probe_periods_s))
             metrics = Metrics(
                 member_id=own_id,
@@ -52,6 +56,12 @@ def test_a_dial_needs_heartbeats_and_probes(
 ):
     link = {"peer_writes": peer_writes, "etcd_writes": etcd_writes, "probe_periods_s": probe_periods_s}
     assert {examine(monkeypatch, started_s=one, **link)[0] for one in range(30)} == {is_connected}
+
+
+@pytest.mark.parametrize("responds_s", [0, 3])
+def test_missing_metrics_confirm_no_dial(monkeypatch, responds_s):
+    link = {"peer_writes": True, "etcd_writes": False, "probe_periods_s": (FAILING_S, HEALTHY_S)}
+    assert not any(examine(monkeypatch, started_s=one, responds_s=responds_s, **link)[0] for one in range(30))
 
 
 def test_members_of_etcdpy_cause_no_wait(monkeypatch):
