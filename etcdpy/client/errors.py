@@ -74,7 +74,7 @@ class Unauthenticated(EtcdError):
 
 
 class ResourceExhausted(EtcdError):
-    """RESOURCE_EXHAUSTED: the request is too large, or no space is left."""
+    """RESOURCE_EXHAUSTED: the request or the response is too large, or no space is left."""
 
 
 class FailedPrecondition(EtcdError):

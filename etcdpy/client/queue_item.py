@@ -11,9 +11,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import compare, op, rpcs
-from etcdpy.client.errors import Conflict, EtcdError, NotHeld
+from etcdpy.client.errors import Conflict, EtcdError, NotHeld, ResourceExhausted
 from etcdpy.client.queue_keys import Delivery, QueueKeys, QueueState, reads_of
 from etcdpy.client.queue_retries import RetryPolicy, describe_error, encode_dead_letter
+from etcdpy.client.retry import is_response_too_large
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync, sync_or_async
 from etcdpy.client.unique_entry import UniqueEntry
 from etcdpy.client.waiting_line import RETRY_PAUSE_S, is_temporary
@@ -63,6 +64,7 @@ class BaseQueueItem(UniqueEntry):
         self._delivery: Delivery | None = None
         self._policy = policy
         self._error = ""
+        self._is_too_large = False
         self._is_done = False
         self._was_done_called = False
         self._may_be_done = False
@@ -148,11 +150,16 @@ class BaseQueueItem(UniqueEntry):
         delivery.attempt = earlier + 1
         if not self._policy.is_exhausted(earlier):
             return True
-        item = (await self._read(claim, op.get(self._keys.items + delivery.id))).kv
-        if item is None:
-            return True  # the item was deleted, and `_take` clears its slot
+        try:
+            value = (await self._read(claim, op.get(self._keys.items + delivery.id))).value
+            if value is None:
+                return True  # the item was deleted, and `_take` clears its slot
+        except ResourceExhausted as error:
+            if not is_response_too_large(error):
+                raise
+            value = None
         await self._repeat(
-            claim, lambda: self._bury(delivery, delivery.conditions, item.value, delivery.count - 1, "")
+            claim, lambda: self._bury(delivery, delivery.conditions, value, delivery.count - 1, "")
         )
         return False
 
@@ -168,7 +175,20 @@ class BaseQueueItem(UniqueEntry):
         self._delivery = delivery
         claim.check_wanted()  # another thread may have withdrawn the claim without seeing this delivery
         txn = self._keys.take(delivery, claim.key, claim.key_exists, _token(claim), claim.lease.id)
-        done = await self._repeat(claim, lambda: self._client._send(rpcs.TXN, txn.request, repeatable=True))
+        try:
+            done = await self._repeat(
+                claim, partial(self._client._send, rpcs.TXN, txn.request, repeatable=True)
+            )
+        except ResourceExhausted as error:
+            if not is_response_too_large(error):
+                raise
+            # This counts as a failed delivery. Otherwise the item would block the queue despite the policy.
+            text = (
+                f"the item {delivery.id.decode()} of {self._name!r} exceeds `max_message_bytes`: {error.text}"
+            )
+            failure = ResourceExhausted(text, error.code)
+            self._is_too_large, self._error = True, describe_error(failure)
+            raise failure from None
         owner, item, entry = (found.kv for found in reads_of(txn.parse(done)))
         if owner is None or owner.value != _token(claim) or item is None:
             claim.check_key(entry)
@@ -256,7 +276,7 @@ class BaseQueueItem(UniqueEntry):
         if self._is_done or delivery is None or not delivery.attempt:
             return
         assert claim.lease is not None
-        if not claim.is_owner:
+        if not (claim.is_owner or self._is_too_large):
             await self._undo_attempt(claim, delivery)
             return
         if not (policy.retry_delay or policy.is_exhausted(delivery.attempt)):
@@ -286,8 +306,11 @@ class BaseQueueItem(UniqueEntry):
         """Delay the item or make it a dead letter. This also deletes its owner key, so retries are safe."""
         delivery, is_owner = self._delivery, self._condition_of(claim)
         assert delivery is not None
+        value = None if self._is_too_large else self.value
+        if value is None:  # the response with the owner key's revision was lost too
+            is_owner = compare.value(self._keys.owner(delivery), "==", _token(claim))
         if self._policy.is_exhausted(delivery.attempt):
-            await self._bury(delivery, [is_owner], self.value, self.deliveries, self._error)
+            await self._bury(delivery, [is_owner], value, delivery.count, self._error)
             return
         delay_s = self._policy.delay_s(delivery.attempt)
         until_ns = time.time_ns() + int(delay_s * 1e9)
@@ -296,20 +319,26 @@ class BaseQueueItem(UniqueEntry):
         await self._client._run(op.txn(is_owner, writes))
 
     async def _bury(
-        self, delivery: Delivery, conditions: list[Compare], value: bytes, deliveries: int, error: str
+        self, delivery: Delivery, conditions: list[Compare], value: bytes | None, deliveries: int, error: str
     ) -> None:
-        """Make an item a dead letter. Safe to retry, because the writes make the conditions false."""
+        """Make an item a dead letter. Safe to retry, because the writes make the conditions false.
+
+        Args:
+            value: the item's value; None if it is too large for this client to read.
+        """
         keys, disown = self._keys, op.delete(self._keys.owner(delivery))
         send = partial(self._client._send, rpcs.TXN, repeatable=True)
-        writes = keys.bury(delivery, encode_dead_letter(value, deliveries, error))
-        try:
-            await send(op.txn(conditions, [*writes, disown], keys.padding()).request)
-        except EtcdError as refusal:
-            # The request may be too large. The client, proxies and servers report that with different errors.
-            if is_temporary(refusal):
-                raise
-            writes = keys.bury_in_slot(delivery, encode_dead_letter(b"", deliveries, error))
-            await send(op.txn(conditions, [*writes, disown]).request)
+        if value is not None:
+            writes = keys.bury(delivery, encode_dead_letter(value, deliveries, error))
+            try:
+                await send(op.txn(conditions, [*writes, disown], keys.padding()).request)
+                return
+            except EtcdError as refusal:
+                # The request may be too large. The client, proxies and servers each use a different error.
+                if is_temporary(refusal):
+                    raise
+        writes = keys.bury_in_slot(delivery, encode_dead_letter(b"", deliveries, error))
+        await send(op.txn(conditions, [*writes, disown]).request)
 
     def _deletions(self, claim: Claim) -> list[op.KeyOperation[object]]:
         deletions = super()._deletions(claim)

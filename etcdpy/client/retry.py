@@ -140,6 +140,11 @@ def may_have_been_applied(error: EtcdError) -> bool:
     return error.code in _OUTCOME_UNKNOWN
 
 
+def is_response_too_large(error: EtcdError) -> bool:
+    """Return whether this client has dropped a response because it exceeds `max_message_bytes`."""
+    return "received message larger than max" in error.text.lower() and may_have_been_applied(error)
+
+
 def is_token_refused(error: EtcdError) -> bool:
     """Return whether the server has rejected the token, or a missing one."""
     return is_token_refusal_text(error.text)

@@ -82,6 +82,7 @@ class BaseWorkQueue:
             TimeoutError: no item was ready within `timeout` seconds. A delayed item does not count as ready.
             Closed: the client was closed.
             LeaseNotFound, DeadlineExceeded: the lease was lost while waiting.
+            ResourceExhausted: the item exceeds `max_message_bytes`. This counts as a failed delivery.
         """
         cls: type[QueueItem | AsyncQueueItem] = AsyncQueueItem if isinstance(self, AsyncMixin) else QueueItem
         spare_names = self._spare_names.setdefault(os.getpid(), [])

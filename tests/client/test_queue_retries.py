@@ -16,6 +16,7 @@ from etcdpy.client import (
     Closed,
     DeadLetter,
     EtcdError,
+    ResourceExhausted,
     Settings,
     prefix,
     queue_item,
@@ -164,6 +165,22 @@ def test_worker_buries_an_item_that_is_larger_than_its_own_requests(client, eith
     assert ([len(one.value) for one in queue.dead_letters()], queue.size()) == ([3000], 0)
     client.delete(prefix("q.queue/items/"))
     assert queue.size() == 0
+
+
+def test_item_that_a_worker_cannot_receive_counts_as_failed(client, either_server):
+    queue = client.queue("q", ttl=TTL_S, max_deliveries=1)
+    queue.put_many([b"c" * 3000, b"d" * 3000, b"e" * 3000, "good"])
+    revoke_unnoticed(client, queue.get(0)._claim.lease.id)  # the first item has no delivery left
+    with Client(either_server.endpoint, settings=Settings(max_message_bytes=2000)) as small:
+        for policy in ({"max_deliveries": 1}, {}, {"retry_delay": 3600}):
+            with pytest.raises(ResourceExhausted, match=r"the item .* exceeds `max_message_bytes`"):
+                small.queue("q", ttl=TTL_S, **policy).get(0)
+        assert drain(small.queue("q", ttl=TTL_S)) == [b"good"]
+    crashed, refused = queue.dead_letters()
+    assert (crashed.value, refused.value, refused.deliveries) == (b"c" * 3000, b"d" * 3000, 1)
+    assert "max_message_bytes" in refused.error
+    assert queue.retry_dead_letter(refused)
+    assert (drain(queue), queue.size()) == ([b"d" * 3000], 1)  # the third item is delayed
 
 
 def test_former_worker_cannot_bury_an_item(client):
