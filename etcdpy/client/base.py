@@ -40,7 +40,7 @@ class Calls:
         return self._caller.endpoints
 
     def within(self, timeout: float | None) -> Self:
-        """Return a copy of this client with a different timeout per request, in seconds or None."""
+        """Return a copy of this client with a new timeout per request, in seconds. None means no limit."""
         view = copy.copy(self)
         view._timeout = checked_timeout(timeout)
         return view

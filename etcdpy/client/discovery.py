@@ -170,7 +170,7 @@ class BaseRegistration:
                     await changes._next(LOOK_INTERVAL_S)
             except Closed:
                 return
-            # Includes unusable TLS files and thread limits
+            # OSError means an unusable TLS file, and RuntimeError means that no thread can be started.
             except (EtcdError, OSError, RuntimeError) as error:
                 if not is_failing and not self._follower.has_ended:
                     _log.warning("%r is lost, and cannot be registered again yet: %s", self.key, error)

@@ -33,7 +33,7 @@ def _parse_timeout(text: str) -> float:
 
 
 def _parse_limit(text: str) -> int:
-    """Parse a size limit in bytes. 0 selects the default, as in etcdctl, which here is no limit."""
+    """Parse a size limit in bytes. As in etcdctl, 0 selects the default. Our default is no limit."""
     limit = int(text, 0)
     return limit if limit > 0 else -1
 

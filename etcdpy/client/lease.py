@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 # retries at five members take.
 RECEIPT_TTL_S: Final = 120
 RECEIPT_USE_S: Final = 30
-# Limited, because a server deletes all keys of an expired lease in one transaction.
+# Maximum receipt keys per lease, because a server deletes all keys of an expired lease in one transaction.
 RECEIPTS_PER_LEASE: Final = 1000
 
 

@@ -42,8 +42,8 @@ if TYPE_CHECKING:
     from etcdpy.client.compare import Compare
     from etcdpy.client.results import KeyValue, TxnResult
 
-# Sizes, in revisions after the cursor, of the ranges that are searched before the whole queue is. etcd counts
-# all keys in the range of a read even if the read has a limit, so small ranges are cheaper.
+# A search for new items first covers these numbers of revisions after the cursor, then the whole queue. etcd
+# counts all keys in the range of a read even if the read has a limit, so small ranges are cheaper.
 _SEARCH_REVISIONS: Final = (16, 2048)
 _REVISION_DIGITS: Final = 16
 _PADDING_BYTES: Final = 1024

@@ -44,7 +44,7 @@ _HANDSHAKE_FAILURE: Final = re.compile(r"(?i)\b(ssl|tls|tsi)[ _]|verification|pe
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchedTls(Tls):
-    """TLS settings for a proxy, whose event loop must not block on file reads. They must all be paths."""
+    """TLS settings for a proxy, whose event loop must not block on file reads. Give paths, not bytes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

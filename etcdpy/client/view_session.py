@@ -85,7 +85,7 @@ class ViewStream(WatchStream):
 
 
 class Session:
-    """A view's requests from one connection until its failure. Coroutines raise EtcdError once it has ended.
+    """The requests of a view while one watch stream lasts. After that, the coroutines raise EtcdError.
 
     Args:
         stream: a new stream, which the session closes when it ends.

@@ -423,8 +423,8 @@ class LineEntry(ABC):
         # Shield the write: a cancelled one could still be applied after its key has been removed.
         await self._transport.run_shielded(self._enqueue(claim, value))
         claim.check()
-        # Read more than `limit` older keys, so that a waiter needs another read only after `limit` of them
-        # are gone.
+        # Read `2 * limit - 1` older keys, so that a waiter needs another read only after `limit` of them are
+        # gone.
         nearest = op.get(
             prefix(self._prefix),
             sort_by="create",
@@ -547,7 +547,7 @@ class LineEntry(ABC):
                 try:
                     return await self._delete_key(claim)
                 except EtcdError as error:
-                    # No space, or overload
+                    # A full or overloaded cluster may recover.
                     may_pass = is_temporary(error) or isinstance(error, ResourceExhausted)
                     if not (may_pass and claim.lease.is_held):
                         return None

@@ -47,7 +47,8 @@ class Backup:
         pruning_failures: the number of consecutive failed attempts to remove old files.
         is_damaged: a file is missing or damaged, and no new base snapshot replaces it yet.
         damage_found_at: when such a file, or the loss of the whole archive, was last detected.
-        checked_at, read_at: when the sizes, and the contents, of the newest state's files were last checked.
+        checked_at: when the member last checked the sizes of the files that the newest state needs.
+        read_at: when it last verified the contents of those files.
     """
 
     unarchived_age_s: float = 0.0

@@ -4,5 +4,5 @@
 `cluster_api` sends requests to client ports, `waiting_port` serves the peer port until the member starts, and
 `addresses` validates URLs. All state is kept in the cluster, so the process can be killed at any time.
 
-`force_check` uses the same peer port and reports to guard a start with a leftover `--force-new-cluster`.
+`force_check` reuses the peer port and the founding reports to refuse a leftover `--force-new-cluster`.
 """

@@ -42,7 +42,7 @@ DIAL_AGE_S_MAX = 2.0
 DIALS_MAX = 1024
 # Header of a report request: the percent-encoded client URLs of the sender, which has no data either.
 EMPTY_URLS = "x-etcdpy-empty-urls"
-# How long that header stays valid. The sender repeats it in each survey, but unresponsive members slow those.
+# How long an `EMPTY_URLS` header stays valid. Each survey resends it, but a silent member prolongs a survey.
 EMPTY_AGE_S_MAX = 10.0
 
 

@@ -55,7 +55,7 @@ def check_hashes(seen: Observations) -> Iterator[Finding | Unchecked]:
     """Report members whose keys differ. With `--hash`, also report hashes that could not be fetched."""
     if seen.hash_problem:
         yield Unchecked("whether the members have the same keys", seen.hash_problem)
-    # Skip stray and rejected members: their own findings explain the difference and preserve their writes.
+    # Skip stray and rejected members. They have their own findings, whose remedies preserve their writes.
     refused = refused_members(seen)
     members = [
         one for one in seen.members if one.id not in refused and state_of(one, seen) is not State.STRAY

@@ -154,7 +154,7 @@ def _is_confirmed(seen: Observations) -> bool | None:
     reads = [contact.read_s for contact in contacts if contact.read_s is not None]
     if reads:
         return min(reads) < math.inf
-    # Without a quorum the login fails, so there is no status. Without metrics, the members are unknown too.
+    # Without a quorum the login fails, so there is no status. If metrics are missing too, use the endpoints.
     leaders = [one.has_leader for one in contacts or seen.endpoints if one.has_leader is not None]
     return False if leaders and not any(leaders) else None
 

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from etcdpy.doctor.observations import Certificate, Member, Observations
 
-# By default, cert-manager renews certificates 30 days before they expire.
+# Warn this long before expiry. cert-manager renews its default 90-day certificates 30 days before expiry.
 RENEWAL_S: Final = 28 * DAY_S
 _TRUE: Final = ("1", "t", "true")
 

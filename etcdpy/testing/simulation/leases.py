@@ -186,7 +186,7 @@ class LeaseClient:
             if late_s > process.member.lease_extension_s + END_S:
                 raise Violation(f"{lease} expires {late_s:.1f} s too late")
         # A renewal soon after an election can shorten the lease, but the lease is revoked only at the
-        # earlier, extended deadline. Allow for that extension.
+        # original, extended deadline. Allow for that extension.
         waited_s = (
             now - max(lease.expires_at, process.machine.cpu.paused_until) - process.member.lease_extension_s
         )
