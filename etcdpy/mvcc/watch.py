@@ -1,17 +1,28 @@
 """The watch hub, which delivers events to watchers and tracks the revision that each has reached.
 
-A watcher is in one of five states:
+A watcher's states (`WatchState`) and transitions:
 
-- *synced*: it has all events up to the hub's revision, and receives each new revision as it is published.
-- *waiting*: its start revision is in the future.
-- *unsynced*: it still needs older events, which `catch_up` reads from the store for many watchers at once.
-- *victim*: its sink refused a response. Only the revision at which it stopped is stored, so a slow client
-  costs no memory here. `resume` makes it unsynced. If the cause was the server's memory budget and not a slow
-  client, compactions wait for the watcher (`hold_back`).
-- *closed*: it was cancelled, or its history was compacted.
+    state                      event                                                    next state
+    -------------------------  -------------------------------------------------------  ----------
+    (created by `watch`)       start revision is 0 or the next revision                 synced
+                               start revision is already published                      unsynced
+                               start revision is after the next revision                waiting
+    waiting: its start         its start revision is published                          synced
+      revision is still ahead  more watchers start there than one step can serve        unsynced
+                               a snapshot reaches its start revision (`restore`)        unsynced
+    synced: receives each      its sink refuses a response                              victim
+      revision as published    a revision that it may need is deferred                  unsynced
+                               a snapshot replaces the store (`restore`)                unsynced
+    unsynced: `catch_up`       it reaches the hub's revision                            synced
+      reads its missed events  its sink refuses a response                              victim
+      from the store           its next revision is compacted                           closed
+    victim: receives nothing   its sink accepts responses again (`resume`)              unsynced
+    any                        `cancel`                                                 closed
 
-A watcher that falls behind reads the missed revisions from the store before it is synced again, so no event
-is lost or repeated.
+A lagging watcher is synced again only after it has read every missed revision, so no event is lost or
+repeated. `catch_up` reads for many watchers at once. A victim stores only the revision at which it stopped,
+so a slow client costs no memory here. If its sink refused because of the server's memory budget and not
+because of a slow client, compactions wait for the victim (`hold_back`).
 
 Every call does a bounded amount of work. Responses that do not fit in one step wait in an *outbox*. A
 revision with too many events is *deferred* (`put_off`): its watchers become unsynced, and compactions wait
@@ -271,7 +282,7 @@ class WatchHub:
                     positions_by_group.setdefault(group, []).append(position)
         if not positions_by_group:
             if not (self._pending or self._outbox):
-                # No flush follows to reset it
+                # Cap the backlog count here, because no flush will follow to reset it.
                 self._unsent_matches = min(self._unsent_matches, self._rows_max)
             return
         self.pending_revisions += 1
@@ -512,7 +523,10 @@ class WatchHub:
             self._set_unsynced(watcher)
 
     def hold_back(self, sink: WatchSink) -> None:
-        """Delay compactions for the watchers whose responses `sink` refuses, until `resume` is called."""
+        """Delay compactions for the watchers whose responses `sink` refuses, until `resume` is called.
+
+        A compaction that cannot wait any longer breaks the holds.
+        """
         self._held_back.add(sink)
 
     def resume(self, sink: WatchSink) -> None:
@@ -546,8 +560,8 @@ class WatchHub:
     def request_progress(self, watchers: Iterable[Watcher], done: Callable[[int | None], None]) -> None:
         """Call `done` with a revision that all `watchers` have reached, or with None if any is lagging.
 
-        `done` runs immediately unless the outbox has responses to send first. `watchers` is read at that
-        time.
+        `done` runs immediately unless the outbox has responses to send first. `watchers` is iterated only
+        when the request reaches the front of the outbox.
         """
         self._close_pending()
         self._outbox.append(_ProgressCheck(watchers, self._revision, done))
@@ -678,7 +692,7 @@ def _send_progress(watcher: Watcher, revision: int | None) -> None:
 
 
 def _lacks_only_later(watcher: Watcher, revision: int) -> bool:
-    """Whether a watcher became unsynced only after `revision`, so the outbox must still deliver that."""
+    """Whether an unsynced watcher fell behind after `revision`, and so gets `revision` from the outbox."""
     return watcher.state is WatchState.UNSYNCED and watcher.next_revision > revision
 
 

@@ -1,10 +1,21 @@
 """Applies writes that may change many keys (range deletes, Txns, lease revocations) in steps.
 
-Such a request first reads, to determine what it will write and how large that is. It may pause during this
-phase, because later entries wait for it. Then it writes. A small request writes without pausing. A large one
-is *staged* (`Store.begin_staging`): its writes are visible only to its own steps, until the last step
-publishes them atomically. Readers, flushes, hashes and snapshots therefore see the previous revision, and
-after a crash the entry is applied again from the start.
+A request that writes more rows than fit in one step is *staged* (`Store.begin_staging`). Its states and
+transitions:
+
+    state                              event                                            next state
+    ---------------------------------  -----------------------------------------------  ----------
+    reading: determines what it will   the request is rejected; nothing is written      finished
+      write and how large that is      the writes fit in one step                       writing
+                                       the writes need several steps                    flushing
+    writing: does not pause            the writes are done and published                finished
+    flushing: sets `needs_flush`       the caller has flushed the earlier entries       staged
+    staged: only its own steps         a step has used up its rows                      staged
+      see its writes                   the last step publishes all writes atomically    finished
+    any paused state                   a snapshot from the leader replaces the store    discarded
+
+A request may pause while it reads, because later entries wait for it. While it is staged, readers, flushes,
+hashes and snapshots see the previous revision, so after a crash the entry is applied again from the start.
 """
 
 from __future__ import annotations
