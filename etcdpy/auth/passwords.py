@@ -73,7 +73,9 @@ def encode_hash(hashed: bytes) -> str:
 
 
 def decode_hash(password: str, hashed: str, cost: int) -> bytes:
-    """Return the password hash from a log entry. Hash the plaintext that etcd before 3.5 logged.
+    """Return the password hash from a log entry.
+
+    Entries from etcd before 3.5 contain the plaintext password instead, which is hashed here.
 
     Raises:
         NoPasswordUser: the hash is not valid base64. etcd returns the same error.

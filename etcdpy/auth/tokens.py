@@ -120,7 +120,7 @@ class SimpleTokens:
         self._ttl_s = ttl_s if ttl_s > 0 else TTL_DEFAULT_S
         self._clock = clock
         self._is_enabled = False
-        # Maps each token to (user, time of last use), least recently used first.
+        # Maps each token to (user, time of last use), least recently used first, so expired ones come first.
         self._uses: OrderedDict[str, tuple[str, float]] = OrderedDict()
         self._tokens_by_user: dict[str, set[str]] = {}
 

@@ -1,16 +1,18 @@
 """The member's database: ordered buckets of bytes in one LMDB file, with batched writes.
 
 The buckets hold key-value records, leases, users, members and alarms. This package stores them as opaque
-bytes. Durability comes from the WAL, so a request never waits for an LMDB commit.
+bytes. Durability comes from the WAL, so an ordinary write does not wait for an LMDB commit.
 
 A write goes into the in-memory *open* batch. A flush *freezes* that batch and hands it to the committer
 thread, which writes it in one LMDB transaction. A read checks the open batch, then the frozen batch, then
-LMDB, so it always sees the latest write.
+LMDB, so it sees the latest write. The exception is the *staged* writes of a large entry, which stay in a
+separate batch until that entry is complete.
 
 Invariants:
 
 - Each flush is atomic and includes the *consistent index*, the last Raft entry whose effects it contains.
-  After a crash, the server reapplies exactly the entries after that index.
+  After a crash, the server reapplies exactly the entries after that index. (`flush_in_parts`, which is only
+  for temporary databases, is not atomic.)
 - At most one batch is frozen at a time. It is dropped in the same step that renews the read transaction.
 - A `Backend` belongs to one thread. Other threads read flushed data through a `Reader` (a *view*).
 - A failed flush is final: nothing more is written. The exception is a full disk with `waits_for_room`, where

@@ -51,7 +51,7 @@ NAMES: Final[dict[Bucket, bytes]] = {
 }
 
 # The buckets included in snapshots and hashes, sorted by name. The other buckets can be rebuilt from KEY,
-# except V2, which is transferred as JSON.
+# except V2, which is transferred as JSON, and IDENTITY, which is local to each member.
 ETCD_BUCKETS: Final[tuple[Bucket, ...]] = tuple(
     sorted((bucket for bucket in Bucket if bucket < Bucket.INDEX), key=lambda bucket: NAMES[bucket])
 )

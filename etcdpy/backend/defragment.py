@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 STEP_BYTES: Final = 4 << 20
 STEP_ROWS: Final = 16_384
 
-# The size of the copy is only an estimate, so copying starts if this fraction of it is free on disk.
+# The size of the copy is only an estimate, so copying starts if free space covers this fraction of it.
 ESTIMATE_SHARE: Final = 0.7
 
 # Appending this byte to a key gives the next possible key.

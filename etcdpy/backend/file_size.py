@@ -46,7 +46,7 @@ def estimate_growth(
 ) -> int:
     """Estimate how much flushing `batches` will grow a file of `size_bytes` with `free_bytes` in free pages.
 
-    Only copy-on-write copies are assumed to reuse free pages, because large values need contiguous pages.
+    Free pages are assumed to be reused only for copy-on-write, because large values need contiguous pages.
     """
     page_bytes, added, copied = database.page_bytes, 0, 0
     for batch in batches:
@@ -56,7 +56,8 @@ def estimate_growth(
                 added += _added_bytes(overlay.parts()[0], overlay.shelved, page_bytes)
         for bucket in _SCATTERED:  # skips shelved keys, which are usually adjacent and share pages
             copied += min(len(batch.values[bucket]) * page_bytes, reader.table_bytes(bucket))
-    written = max(os.fstat(database.descriptor).st_size - size_bytes, 0)  # by the running flush
+    # Subtract what the running flush has already added to the file.
+    written = max(os.fstat(database.descriptor).st_size - size_bytes, 0)
     return max(added + max(copied - free_bytes, 0) - written, 0)
 
 

@@ -132,6 +132,9 @@ def table_bytes(txn: Any, db: Any) -> int:
 
 
 def _fingerprint(txn: Any, db: Any) -> tuple[int, int]:
-    """Return a fingerprint of the KEY bucket: its record count and the CRC of its last key."""
+    """Return a fingerprint of the KEY bucket: its record count and the CRC of its last key.
+
+    This is sufficient because new records are only appended.
+    """
     with txn.cursor(db) as cursor:
         return int(txn.stat(db)["entries"]), crc32(cursor.key()) if cursor.last() else 0

@@ -256,7 +256,10 @@ class Membership:
         return started >= quorum(len(self.voters) + 1)
 
     def can_remove_voter(self, member_id: int) -> bool:
-        """Return whether the started voters would still form a quorum after removing this voter."""
+        """Return whether the started voters would still form a quorum after removing this voter.
+
+        The result is False for the last voter.
+        """
         rest = [member for member in self.voters if member.id != member_id]
         return sum(member.is_started for member in rest) >= quorum(len(rest))
 

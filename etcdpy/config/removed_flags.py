@@ -1,9 +1,9 @@
 """Flags that etcd has removed: the `experimental-*` flags, the v2 discovery flags, and even older ones.
 
 etcd 3.7 rejects removed flags. etcdpy accepts them as etcd 3.6 does, so that a member can be upgraded before
-its flags are changed. A removed flag sets its replacement (a flag or a feature gate), overrides it, and logs
-a warning. For feature gates and `warning-unary-request-duration`, setting both the old and the new form is an
-error. Flags that etcd already ignored are ignored without a warning.
+its flags are changed. A removed flag sets its replacement (a flag or a feature gate) and causes a warning. If
+both are given, the removed flag wins, except that for feature gates and `warning-unary-request-duration` this
+is an error. Flags that etcd already ignored are ignored without a warning.
 """
 
 from __future__ import annotations

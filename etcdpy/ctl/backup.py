@@ -26,7 +26,7 @@ MAKE_BASE: Final = rpcs.UnaryRpc("/etcdpy.Backup/MakeBase", MakeBaseRequest, Mak
 
 
 def now(arguments: Sequence[str], options: Options) -> None:
-    """Request a base snapshot from the first endpoint with a backup, wait, and print its revision."""
+    """Take a base snapshot on the first endpoint with continuous backup, wait, and print its revision."""
     if arguments:
         raise CommandError("backup now does not accept any arguments", EXIT_BAD_ARGUMENTS)
     client = open_client(options)

@@ -96,7 +96,7 @@ def write(text: bytes | str) -> None:
         sys.stdout.buffer.write(data)
         sys.stdout.buffer.flush()
     except OSError as error:
-        if error.errno in (errno.EPIPE, errno.EINVAL):  # Windows reports a broken pipe with these errors
+        if error.errno in (errno.EPIPE, errno.EINVAL):  # a broken pipe on Windows, which has no SIGPIPE
             os._exit(EXIT_ERROR)
         raise CommandError(f"write /dev/stdout: {(error.strerror or '').lower()}") from error
 

@@ -1,11 +1,11 @@
 """A priority queue of lease deadlines, which is cheap to poll while no lease is due.
 
 It is a heap with lazy deletion. Each lease has at most one valid entry: rescheduling invalidates the older
-entry, which is dropped when it reaches the top. A lease that is renewed a thousand times therefore has one
-entry, and a tick over a hundred thousand leases reads one entry. If many leases are granted and revoked,
-invalid entries with distant deadlines accumulate. When they outnumber the valid ones, a new heap is started,
-and each later change moves a few valid entries into it. Memory use thus stays proportional to the number of
-leases.
+entry, which is dropped when it reaches the top. Renewals do not touch the queue, so a lease that is renewed a
+thousand times has one entry. A tick over a hundred thousand leases reads only the top entry. If many leases
+are granted and revoked, invalid entries with distant deadlines accumulate. When they outnumber the valid
+ones, a new heap is started, and each later change moves a few valid entries into it. Memory use thus stays
+proportional to the number of leases.
 """
 
 from __future__ import annotations

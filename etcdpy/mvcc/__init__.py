@@ -16,7 +16,8 @@ Invariants:
   and are rebuilt when a snapshot is imported.
 - One write transaction is open at a time. It cannot be rolled back, so the caller validates first.
 - The store runs on the event loop. Long operations run in *steps* of a bounded number of rows, and a read in
-  steps stays at one revision. A `ReadHold` delays any compaction that would remove its records.
+  steps stays at one revision. Its `ReadHold` delays any compaction that would remove its records. If the
+  delay gets too long or space runs short, the compaction proceeds and the read fails.
 - A watcher receives every event once and in revision order, or is cancelled if its history is compacted.
 
 Read `store` first, then `txn` for writes and `key_index` for the index format. `range_reader` executes Range

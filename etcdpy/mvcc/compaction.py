@@ -153,7 +153,7 @@ class Compaction:
         needs_digests = self._hashes.has_digests(self.revision)
         count = read_bytes = 0
         for record in records:
-            # It must exist, so skip the read
+            # Skip the read if no digest is needed and the record cannot have been removed already.
             if not (needs_digests or self._is_resumed or is_tombstone(record)):
                 self._remove(record)
             elif (data := self._backend.get(_KEY, record)) is not None:

@@ -189,7 +189,7 @@ class CompactionHashJob:
         wanted.value = self._value
 
     def _add_with_digests(self, rows: list[Row], end: bytes) -> Iterator[bool]:
-        """Extend the hash with `rows`, interleaved in order with the digests of removed records."""
+        """Extend the hash with `rows` and the digests of removed records before `end`, in record order."""
         added = step_digests = step_bytes = 0
         while self._digest and self._digest < end:
             record, length, crc = _DIGEST.unpack(self._digest)

@@ -66,7 +66,7 @@ class KeepSet:
         """Valid once `search` has finished. If the set is empty, etcd hashes every record."""
 
     def flags(self, records: list[Row]) -> list[bool]:
-        """Return whether each record is in the keep set. No record may be newer than its revision."""
+        """Return whether each record is in the keep set. None may be newer than the set's revision."""
         newest = self._rows.get_many(_INDEX, [key_of(data) for _, data in records])
         return [
             # Fast path for a key's newest record. Tombstones never match, as their keys are longer.

@@ -166,7 +166,7 @@ class KeyCounts:
                     self._split(segment, key, search.keys)
                     return
                 search.keys += 1
-        # If the scan hit the end, new keys moved the midpoint before `position`, and the search restarts.
+        # Reaching the segment's end means that new keys moved the midpoint back, so the search starts over.
         if position is not None:
             search.position = position
             self._searches[start] = search

@@ -143,7 +143,7 @@ def link(backend: Backend, revision: bytes, replaced: bytes, depth: int) -> None
 
 
 def replaced_record(row: bytes) -> bytes:
-    """Return the KEY bucket key of the replaced record that a LINKS row points to."""
+    """Given a LINKS row, return the replaced record's key in the KEY bucket."""
     is_tombstone = len(row) == TOMBSTONE_BYTES or len(row) == TOMBSTONE_BYTES + REVISION_BYTES
     return row[: TOMBSTONE_BYTES if is_tombstone else REVISION_BYTES]
 

@@ -196,7 +196,7 @@ def _read_field(data: bytes, position: int, tag: int) -> tuple[int, int]:
 
 
 class _IndexBuilder:
-    """Consumes index entries sorted by key and revision: writes INDEX and COUNTS, collects the rest."""
+    """Writes INDEX and COUNTS from entries sorted by key and revision. Collects links and attachments."""
 
     def __init__(
         self,

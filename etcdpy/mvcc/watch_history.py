@@ -78,7 +78,7 @@ class HistoryPass:
     def start(
         self, watchers: list[Watcher], deliver: Callable[[Watcher, EncodedEvents | None, int], None]
     ) -> None:
-        """Start serving `watchers`. `deliver` receives each watcher, its missing events, and `last`."""
+        """Start serving `watchers`. `deliver` gets each watcher, its missing events or None, and `last`."""
         self.revisions = list({watcher.next_revision for watcher in watchers})
         self._steps = self._run(watchers, deliver)
 
@@ -120,7 +120,10 @@ class HistoryPass:
         return len(rows) > self._rows_max
 
     def _match_rows(self) -> Iterator[bool]:
-        """Encode the rows for the groups that watch them. If over budget, end the pass at this revision."""
+        """Encode the rows for the groups that watch them.
+
+        If the step's budget runs out, the pass ends after the revision that is being encoded.
+        """
         encoder = EventEncoder(self._previous)
         matches, matches_max = 0, MATCHES_PER_ROW * self._rows_max
         for position, event in enumerate(self._rows):

@@ -126,7 +126,7 @@ class PeerCalls(LeaderRequests):
     def fetch_space(
         self, done: Callable[[Mapping[int, SpaceReport | None]], None], *, needs_size: bool
     ) -> None:
-        """Request /etcdpy/space from each other member. With `needs_size`, fall back to /metrics."""
+        """Request /etcdpy/space from each peer. With `needs_size`, read /metrics of peers that lack it."""
         self._spawn(self._collect(lambda peer: self._fetch_space(peer, needs_size), done))
 
     async def _collect(

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 MESSAGE_BYTES_MAX: Final = 512 * 1024 * 1024
 ENTRIES_MAX: Final = 1 << 20
 
-# Size limit for a link heartbeat. etcd up to 3.5 writes every field, even an empty snapshot, for 32 bytes.
+# Size limit for a link heartbeat. With etcd up to 3.5, which writes even empty fields, one takes 32 bytes.
 LINK_HEARTBEAT_BYTES_MAX: Final = 64
 _HEARTBEAT_TYPE: Final = bytes([0x08, MessageType.HEARTBEAT])
 _LINK_HEARTBEAT: Final = raft_codec.encode_message(Message(MessageType.HEARTBEAT))

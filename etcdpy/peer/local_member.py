@@ -37,7 +37,7 @@ class Database(Protocol):
 
     @property
     def records_page(self) -> int:
-        """The first page of the sorted records, so the receiver can convert them as they arrive."""
+        """The page at which the sorted records start. It lets the receiver convert them as they arrive."""
 
     async def read(self, size: int, /) -> bytes:
         """Return the next `size` bytes, fewer at the end. Raises OSError if the snapshot was aborted."""

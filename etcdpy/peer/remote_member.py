@@ -119,7 +119,7 @@ class RemoteMember:
     After a failure, streams, pipeline and snapshots all switch to the member's next URL.
 
     Args:
-        opens_streams: False for a member that is not in our configuration yet.
+        opens_streams: whether to request streams. False for a member that is not in our configuration yet.
     """
 
     def __init__(
@@ -375,7 +375,7 @@ class RemoteMember:
         self._next_url(url)
 
     def _accept_stream(self, kind: str, headers: Mapping[str, str]) -> Callable[[bytes], None] | None:
-        """Return the data callback for a new stream, or None if the peer's version or history is wrong."""
+        """Return a new stream's data callback, or None if the peer is too old or has another history id."""
         version = major_minor(headers.get(SERVER_VERSION, "2.0.0"))
         if version is None or version < OLDEST_STREAM_VERSION or not self._check_response(headers):
             return None

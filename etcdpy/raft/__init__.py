@@ -7,12 +7,12 @@ entries to persist, messages to send and committed entries to apply. The caller 
 Role transitions (without pre-vote, an election timeout leads directly to candidate):
 
     from            event                                           to
-    any but leader  election timeout                                pre-candidate
+    any but leader  election timeout, if it is a voter              pre-candidate
     pre-candidate   a quorum grants the pre-vote                    candidate
     follower        TIMEOUT_NOW, or an early pre-vote succeeds      candidate
     candidate       a quorum grants the vote                        leader
     (pre-)candidate vote lost, or message from the term's leader    follower
-    leader          no quorum responded for an election timeout     follower
+    leader          no quorum for an election timeout (CheckQuorum) follower
     any             higher term (exceptions: `Core._check_term`)    follower
 
 Invariants:

@@ -66,7 +66,7 @@ def _restore(core: Core, message: Message) -> bool:
     if not any(core.id in ids for ids in (state.voters, state.learners, state.voters_outgoing)):
         return False
     if log.term_at(snapshot.index) == snapshot.term:
-        log.commit_to(snapshot.index)  # the log already has the snapshot's entries, so keep it
+        log.commit_to(snapshot.index)  # keep the log, which already has the snapshot's entries
         return False
     log.restore(snapshot)
     core.snapshot = snapshot

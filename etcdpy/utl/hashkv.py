@@ -58,7 +58,7 @@ def hashkv(arguments: Sequence[str], options: Options) -> None:
 
 
 def _has_usable_index(path: Path) -> bool:
-    """Return whether the file can be opened as a member's database, whose on-disk index saves memory."""
+    """Return whether the file can be opened as a member's database, whose index keeps keys out of memory."""
     is_in_data_directory = (path.parent.parent / LOCK_FILE_NAME).is_file()
     return (
         is_in_data_directory and is_lmdb(path) and all(os.access(one, os.W_OK) for one in (path, path.parent))

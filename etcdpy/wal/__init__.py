@@ -1,8 +1,8 @@
 """The write-ahead log (WAL) and the Raft snapshot files, in etcd's on-disk formats.
 
 The WAL is what makes a write durable. The server appends Raft's entries and hard state here, and fsyncs them
-before they count toward a quorum. After a crash it replays the entries that the database lacks. The leader
-also reads old entries back for lagging followers, and so does continuous backup.
+before they count toward a quorum. After a crash it replays the entries that the database lacks. Old entries
+are also read back, by the leader for lagging followers and by the continuous backup.
 
 The log is a directory of preallocated segment files. A segment is a sequence of records: entries, hard
 states, snapshot markers and metadata. One running CRC covers the data of all records, across segments.

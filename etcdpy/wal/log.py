@@ -66,7 +66,7 @@ class Log:
         self.last_index = 0
         """Index of the newest entry, or of the newest snapshot record if that is higher."""
         self.held_index = 0
-        """Retain segments with entries from this index on, up to `HELD_SEGMENTS_MAX`. 0 retains none."""
+        """Keep the segments from this index on (0: none). Ignored if they exceed `HELD_SEGMENTS_MAX`."""
         self._files = files
         self._segment_bytes = segment_bytes
         self._segments_max = segments_max

@@ -81,7 +81,7 @@ def open_locked(files: Files, path: Path, *, create: bool = False) -> int:
 
 
 def prepare_segment(files: Files, descriptor: int, head: bytes, segment_bytes: int) -> None:
-    """Reinitialize a file as a segment: write `head`, zero-fill to `segment_bytes`, and fsync."""
+    """Reinitialize a file as a segment: preallocate `segment_bytes`, write `head`, and fsync."""
     files.truncate(descriptor, 0)
     files.preallocate(descriptor, segment_bytes)
     write_all(files, descriptor, head, 0)

@@ -76,8 +76,8 @@ def open_archive(history: History, options: Options) -> Iterator[tuple[Target, I
 def _find_moment(history: History, archive: Archive, timeline_id: str, moment: Moment) -> TimelineCatalog:
     """Return the timeline that contains `moment`.
 
-    If the cluster is ahead of the archive, wait until the archive contains `moment` and ends at a revision
-    that the cluster has not compacted, so that the two can be compared.
+    If the cluster is ahead of the archive, wait up to `UPLOAD_WAIT_S` until the archive contains `moment` and
+    ends at a revision that the cluster has not compacted, so that the two can be compared.
     """
     current, deadline = history.header().revision, time.monotonic() + UPLOAD_WAIT_S
     with Progress("Reading the archive", in_bytes=False):

@@ -67,7 +67,7 @@ def check_keys(history: History, read: Read, revision: int) -> bool:
 
 
 def _compare_all(history: History, read: Read, revision: int, later: int) -> bool:
-    """Compare the archive at `revision` with the cluster at `later`. Return whether any key confirms it."""
+    """Compare the archive at `revision` with the cluster at `later`. Return whether any key matches."""
     is_confirmed = False
     for key, archived, live in side_by_side(history.selection.read(read), history.pairs(later)):
         is_confirmed |= _compare(key, archived, live, revision, later)
