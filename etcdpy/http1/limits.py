@@ -31,7 +31,7 @@ class HttpLimits:
     stall_seconds: float = 60.0
     """A connection is closed if its client reads none of the pending response for this long."""
     unsent_bytes_max: int = 256 * 1024 * 1024
-    """Limit on unsent bytes across all connections. Above it, stalled ones are closed, largest first."""
+    """Limit on total unsent bytes. Above it, stalled connections are closed, largest buffer first."""
     closing_seconds: float = 2.0
     """Delay before a connection is reset after its last response, if the client is still sending. A reset
     could otherwise discard the response before the client has read it."""

@@ -49,7 +49,7 @@ class WebSocket:
         key = headers.get("sec-websocket-key", "")
         if not key or headers.get("sec-websocket-version") != "13" or self._request.method != "GET":
             return False
-        # RFC 6455 requires SHA-1
+        # RFC 6455 requires SHA-1.
         digest = b64encode(sha1(key.encode("latin-1") + _KEY_SUFFIX).digest()).decode()
         fields = {"Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Accept": digest}
         offered = [name.strip() for name in headers.get("sec-websocket-protocol", "").split(",")]

@@ -277,7 +277,7 @@ class Engine(ReceiveWindows):
 
     def _fail(self, fault: ConnectionFault) -> None:
         if not self.closed:
-            # Copy it: the traceback would form a reference cycle
+            # Store a copy, because the original's traceback would form a reference cycle.
             self.fault = ConnectionFault(fault.code, fault.reason)
             self._end_connection(fault.code, fault.reason)
 
@@ -374,7 +374,10 @@ class Engine(ReceiveWindows):
         return self._resets.state_of(stream_id)
 
     def _accepts(self, frame_type: int, stream_id: int, stream: Stream | None) -> bool:
-        """Return whether the stream's state allows this frame type. If not, apply the error handling."""
+        """Return whether the stream's state allows this frame type.
+
+        If not, ignore the frame, reset the stream or fail the connection, as `verdict_on` specifies.
+        """
         if stream_id == 0:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"frame type {frame_type} on stream 0")
         verdict = verdict_on(frame_type, self._closed_state(stream_id) if stream is None else stream.state)
@@ -449,7 +452,10 @@ class Engine(ReceiveWindows):
         return True
 
     def _count_content(self, stream_id: int, stream: Stream, length: int, ended: int) -> bool:
-        """Count received body bytes against `content-length`. On a mismatch, reset and return False."""
+        """Count received body bytes against `content-length` (section 8.1.1).
+
+        On a mismatch, reset the stream and return False.
+        """
         assert stream.content_bytes_left is not None, stream_id
         stream.content_bytes_left -= length
         if stream.content_bytes_left < 0 or (ended and stream.content_bytes_left):

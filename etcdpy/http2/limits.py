@@ -44,7 +44,7 @@ class Limits:
     write_bytes: int = 256 * 1024
     """Maximum queued DATA bytes per `data_to_send`. It trades fewer writes against fairness."""
     writable_bytes: int = 64 * 1024
-    """Backpressure threshold of a stream's send queue. `on_writable` is called on draining to this size."""
+    """`on_writable` is called when a stream's send queue drains back down to this size."""
     control_bytes_max: int = 1024 * 1024
     """Maximum bytes of control frames, such as acknowledgements, buffered while the transport is paused.
 
@@ -53,7 +53,7 @@ class Limits:
     stall_bytes_min: int = 1024 * 1024
     """Stall detection starts at this many queued bytes. An idle watcher may keep its window shut for days."""
     stall_seconds: float = 60.0
-    """A connection with a backlog is closed if the peer makes no progress reading it for this long."""
+    """Stall timeout: how long a peer with a backlog may take to read `stall_progress_bytes`."""
     stall_progress_bytes: int = 64 * 1024
     """Minimum bytes read that count as progress, so that a trickle cannot keep a stalled connection open."""
 

@@ -63,7 +63,8 @@ class ChunkedParts:
         return b"".join(self.parts[start : self._position])
 
 
-# A reset later than this counts as a timeout, not a rapid reset. `Limits.streams_max` bounds their rate.
+# A reset of a stream older than this counts as a client timeout, not as a rapid reset. `Limits.streams_max`
+# bounds the rate of such late resets.
 RAPID_RESET_S: Final = 0.25
 
 

@@ -88,8 +88,8 @@ class CommittedEntries:
             lessor.load_some()
             return True
         if self._member.node.has_unsaved_snapshot:
-            # The snapshot includes these entries, and Raft already uses its configuration. Raft commits no
-            # new entries meanwhile.
+            # The snapshot includes these entries, and Raft already uses its configuration. Raft delivers no
+            # more committed entries until the snapshot is saved.
             return False
         self.rows_left = self._member.scheduler.rows_max
         has_more = self._apply_some()

@@ -306,7 +306,10 @@ class MemberApi:
             member.confirm_read(caught_up)
 
     def _renew_checkpointed(self, lease_id: int, done: Done, otherwise: Callable[[], None]) -> None:
-        """Renew a lease, but respond only once its checkpoint is cleared, as a new leader would use it."""
+        """Renew a lease, and respond only once its checkpoint is cleared.
+
+        Otherwise a new leader would use the checkpoint's shorter remaining TTL.
+        """
         member = self._member
         ttl = member.state.lessor.renew(lease_id, member.clock())
 

@@ -129,8 +129,9 @@ class Runtime:
         self._check_delay(clock() - when)
         self.raft_loop.tick()
         interval_s, now = member.config.heartbeat_interval_ms / 1000, clock()
-        # Missed ticks are not replayed after a process pause, because they would depose the leader. The delay
-        # lets messages that arrived during the pause be read before the next tick, which may revoke leases.
+        # Missed ticks are not replayed after a process pause, because they would depose the leader. The
+        # minimum delay of half an interval lets messages that arrived during the pause be read before the
+        # next tick, which may revoke leases.
         next_at = max(when + interval_s, now + interval_s / 2)
         self._platform.loop.call_later(next_at - now, partial(self._tick_at, next_at))
 

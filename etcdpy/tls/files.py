@@ -217,7 +217,7 @@ def _is_trusted_for(
     use: bytes, authority: der.Certificate, marks: dict[int, set[bytes]], file: _PemFile
 ) -> bool:
     uses = {use, der.ANY_USAGE}
-    # Skipping the CA is not enough: the remote end could still send it
+    # Omitting a rejected CA is not enough, because the remote end could still send it.
     if uses & marks.get(_REJECTED_USES, set()):
         raise file.error(f"marks {authority} as not trusted", "remove that certificate from the file")
     return bool(uses & marks.get(_TRUSTED_USES, uses))

@@ -102,7 +102,7 @@ def signature_hash(certificate: der.Certificate) -> str:
 
 
 def check_strength(path: Sequence[der.Certificate]) -> None:
-    """Raise `BadCertificate` if a path with a tolerated flaw has a short RSA key.
+    """Raise `BadCertificate` if a path has a short RSA key. Call this only for paths with flaws.
 
     Go accepts short keys, but only in chains without flaws.
     """

@@ -150,7 +150,7 @@ class ClientWatches:
         self._slow.append(watcher)
 
     def has_memory(self, fields: list[bytes]) -> bool:
-        """Return whether the events fit in the memory budget. If not, schedule paused watches to resume."""
+        """Return whether the events fit in the memory budget. If not, resume delivery when they do."""
         call = self.call
         size = call.memory_of(sum(map(len, fields)), max(fields, key=len))
         has_waited, self._has_waited = self._has_waited, False
@@ -209,7 +209,7 @@ class ClientWatch:
             self._watches.created(self)
 
     def deliver(self, header: pb.ResponseHeader, events: EncodedEvents) -> bool:
-        """Send events to the client. Return False and pause instead if the client or memory is backed up."""
+        """Send events to the client. If it is slow or memory is low, pause the watch and return False."""
         call = self._watches.call
         if call.pending_bytes > PENDING_BYTES_MAX:
             self._watches.pause(self)

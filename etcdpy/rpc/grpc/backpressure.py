@@ -173,7 +173,7 @@ class Client(Lane):
         return used + held + 2 * size <= limit // 2
 
     def wait(self, call: Call, need: Need, size: int, resume: Callable[[], None]) -> None:
-        """Call `resume` once there is capacity, unless the RPC has ended. Errors in it fail the RPC."""
+        """Call `resume` once there is capacity, unless the RPC has ended. If it raises, fail the RPC."""
         if need not in self.waiting:
             self.waiting[need] = deque()
             self.shared.waiting[need][self] = None

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 
 # The low-water mark for `on_writable`. It is small compared with what a fast client reads in one round trip,
-# and lets the service resume before the client runs out of data.
+# but lets the service resume before the client runs out of data.
 WRITABLE_BYTES: Final = 32 * 1024
 
 

@@ -456,7 +456,8 @@ class Http2Call(Call):
 
     def _start_receiving(self) -> None:
         reader, connection = self.reader, self._connection
-        if self._receiving == _AWAITS_MEMORY and reader is not None:  # it may have arrived meanwhile
+        # The whole message may have arrived while the call waited for memory.
+        if self._receiving == _AWAITS_MEMORY and reader is not None:
             self._receiving = _HAS_MEMORY
             connection.shared.start_receiving(self, reader.size + reader.missing_bytes)
             if reader.size + reader.missing_bytes > connection.engine.first_window:

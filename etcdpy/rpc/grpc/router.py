@@ -188,7 +188,7 @@ class Router:
         method.handler(call, data)
 
     def _wait_for_token(self, method: Method, call: Call, data: bytes) -> bool:
-        """Delay the RPC if this member may not have applied its token's login yet. Return whether it did.
+        """Delay the RPC if the login for its token may not be applied here yet. Return True if delayed.
 
         The client may have logged in on a member that is further ahead. The login was committed before the
         client received the token, so it has been applied here once a linearizable read is confirmed. Waiting

@@ -30,8 +30,8 @@ SHORT_WRITE_BYTES: Final = 16 * 1024
 # Maximum queued bytes that all connections together write before yielding to the event loop.
 TURN_WRITE_BYTES_MAX: Final = 1024 * 1024
 # Per-connection budget for one event loop iteration: the frames (a small request counts as one) or TLS
-# records processed, the response bytes queued, and one socket read. After a read of `TURN_BYTES_MAX`, uvloop
-# would immediately read again.
+# records processed, the response bytes queued, and one socket read. Reading pauses after a read of
+# `TURN_BYTES_MAX`, because uvloop would immediately read again.
 TURN_FRAMES_MAX: Final = 256
 TURN_RESPONSE_BYTES_MAX: Final = 1024 * 1024
 TURN_BYTES_MAX: Final = 240_000

@@ -40,8 +40,8 @@ if TYPE_CHECKING:
 # gRPC accepts messages this much over --max-request-bytes, so that the member can reject them with etcd's
 # error.
 GRPC_OVERHEAD_BYTES = 512 * 1024
-# The listen backlog: Linux's default limit, which Go also uses. On overflow, each retry takes a second or
-# more.
+# The listen backlog: Linux's default limit, which Go also uses. If it overflows, a client waits a second or
+# more before each retry.
 BACKLOG = 4096
 # Initial stream window, as in etcd: the bytes that a client may send before its request is admitted.
 FIRST_WINDOW_BYTES = 65_535

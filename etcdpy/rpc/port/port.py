@@ -31,7 +31,8 @@ if TYPE_CHECKING:
     from etcdpy.rpc.port.timer_wheel import TimerWheel
 
 
-# Maximum idle connections closed at once on a full port. Their file descriptors are released with a delay.
+# Maximum idle connections closed at once when the connection limit is reached. Their file descriptors are
+# released with a delay.
 IDLE_CLOSED_MAX: Final = 50
 REQUEST_BYTES_MIN: Final = 128 * 1024
 # Connections with less unread data than this are not closed under memory pressure; it would free too little.

@@ -1,8 +1,8 @@
 """Decoder for requests that Go etcd members accept but the Python protobuf library rejects.
 
 etcd 3.5 and 3.6 do not check that strings are UTF-8. They also limit the nesting depth of Txns only by
-`--max-txn-ops`, whereas protobuf stops at 100 levels. Once such a request is committed, every member has to
-apply it. The decoder is not recursive, so deep nesting cannot exhaust the stack.
+`--max-txn-ops`, whereas protobuf stops at 100 nested messages. Once such a request is committed, every member
+has to apply it. The decoder is not recursive, so deep nesting cannot exhaust the stack.
 """
 
 from __future__ import annotations

@@ -70,7 +70,7 @@ class AutoCompactor:
     def finished(self, now: float, revision: int, error: Exception | None) -> None:
         """Record that the proposed compaction has been applied or has failed."""
         self._is_running = False
-        # Already compacted by a client or an earlier leader
+        # `Compacted` means that a client or an earlier leader has already compacted this revision.
         if error is None or isinstance(error, Compacted):
             self._compacted = revision
             self._log.info("completed auto compaction", revision=revision)

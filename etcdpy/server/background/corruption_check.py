@@ -152,7 +152,7 @@ class CorruptionMonitor:
         self._check_newest([revision for revision in revisions if revision > self._checked_revision])
 
     def _check_newest(self, revisions: list[int]) -> None:
-        """Compare the hashes of the newest of these compactions. If a peer lacks it, try the next older."""
+        """Compare hashes for the newest of `revisions`. If a peer has no such hash, try the previous one."""
         self._is_checking = bool(revisions) and self._member.is_leader
         if not self._is_checking:
             return

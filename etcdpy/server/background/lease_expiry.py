@@ -76,7 +76,7 @@ class LeaseExpiry:
         return len(self._revoking) + self._member.state.lessor.unqueued
 
     def _step(self) -> bool:
-        """Revoke a batch of leases that had already expired two checks ago.
+        """Revoke a batch of leases that had already expired at the second-to-last check.
 
         Any renewal that arrived before then has been processed by now, even if the process was paused.
         """

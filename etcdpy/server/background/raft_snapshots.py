@@ -39,8 +39,9 @@ class RaftSnapshots:
     def evict_old_entries(self, now: float) -> None:
         """Remove entries from memory that were applied at least `Limits.log_age_s` ago.
 
-        Otherwise a member with few writes would grow for hours, until the next snapshot. A leader keeps the
-        entries that any follower lacks. A later leader reads them from its write-ahead log.
+        Otherwise the memory use of a member with few writes would grow for hours, until the next snapshot. A
+        leader keeps the entries that any follower lacks. A member that becomes leader later reads evicted
+        entries from its WAL.
         """
         member, node = self._member, self._member.node
         if now < self._evict_at or node.applied != member.applied_index or node.has_unsaved_snapshot:
@@ -108,7 +109,8 @@ class RaftSnapshots:
     def _register_snapshot(self) -> RaftSnapshot:
         """Give Raft a snapshot of the applied state, without which it cannot compact. Nothing is saved.
 
-        It has no data: a large v2 store is slow to dump, and `SnapshotSender` supplies it for followers.
+        The snapshot has no data: a large v2 store is slow to dump, and `SnapshotSender` supplies it for
+        followers.
         """
         member, node = self._member, self._member.node
         return node.create_snapshot(member.applied_index, node.conf_state)

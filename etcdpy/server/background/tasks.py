@@ -102,7 +102,7 @@ class BackgroundTasks:
     def entries_applied(self) -> None:
         """Run the tasks that depend on applied entries. Called after each batch."""
         if not self.publishing.is_published:
-            # Publish right after a new leader's first entry, as clients are waiting
+            # Publish right after a new leader's first entry, because clients are waiting.
             self.publishing.maybe_publish()
         if self.observer is not None:
             self.observer.entries_applied()

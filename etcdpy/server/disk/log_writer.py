@@ -132,8 +132,8 @@ class RaftStorage:
     def save_job(self, ready: Ready) -> Callable[[], None] | None:
         """Return a job that makes a `Ready` durable, or None if nothing has to be saved.
 
-        If only the commit index changed, it is saved later with the next entries. It can be recovered without
-        being saved, and a separate write would double the work for a single put.
+        If only the commit index changed, it is saved later with the next entries. Raft can recover it from
+        the entries, and a separate write would double the work for a single put.
         """
         state = ready.hard_state
         if not ready.entries and not ready.must_sync and ready.snapshot is None:
@@ -168,7 +168,7 @@ class RaftStorage:
         return self._log.releasing_index
 
     def trim_job(self) -> Callable[[], None] | None:
-        """Return a job that removes WAL segments not needed for a restart or a backup, or None if none."""
+        """Return a job that removes the WAL segments that no restart or backup needs, if there are any."""
         log, index = self._log, self.unarchived_index
         return (lambda: log.trim(index)) if log.can_trim(index) else None
 

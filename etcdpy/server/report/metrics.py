@@ -80,7 +80,7 @@ def _identity(member: Member) -> Iterator[Family]:
 
 
 def _flags(member: Member) -> Family:
-    """Return the effective values of the flags that `doctor` checks. A CA file implies cert auth."""
+    """Return the effective values of the flags that `doctor` checks. A CA file implies certificate auth."""
     config = member.config
     return _labelled(
         "etcdpy_flags_info",

@@ -37,7 +37,8 @@ if TYPE_CHECKING:
 RESERVE_SHARE = 0.03
 RESERVE_BYTES_MAX = 384 << 20
 # If free space is below this multiple of the file size, the file is freed while it is read, which is slower.
-# With small values, the file, the new database and sorting its index need this much space in total.
+# If the values are small, this much space is needed for the file, the new database and the index sort
+# together.
 ROOMY_RATIO = 5
 HOLE_BYTES_MAX = 1 << 20
 

@@ -24,7 +24,7 @@ FOLLOWER_IDLE_S_MAX = 3.0
 # only after the compaction has finished or has run for the same time.
 TURN_S = 10.0
 # Overlapping snapshots would also starve a compaction. Once it has waited this long, no new client snapshot
-# starts.
+# starts while others are open.
 OVERLAP_S_MAX = 60.0
 # Free fractions of the quota: space is low below `SHORT_SHARE` and almost exhausted below `LAST_SHARE`.
 SHORT_SHARE, LAST_SHARE = 0.2, 0.05
@@ -63,7 +63,10 @@ class PausedCompaction:
         return waited_s > (OVERLAP_S_MAX if is_paused else TURN_S) or self._quota_room() < SHORT_SHARE
 
     def reason_to_abort(self, snapshot: OpenSnapshot, now: float) -> str | None:
-        """Return why an open snapshot must be aborted, or None. A follower's is only aborted if idle."""
+        """Return why an open snapshot must be aborted, or None.
+
+        A follower's snapshot is aborted only if it is idle.
+        """
         idle_s = now - snapshot.read_at
         if idle_s >= IDLE_S_MAX:
             return f"it was not read for {IDLE_S_MAX:g} s, and a compaction is waiting for it"

@@ -85,7 +85,7 @@ class SnapshotSender:
     # Preparation.
 
     def _begin_next(self) -> None:
-        """Start a snapshot for the waiting followers, or for the waiting clients if there are none."""
+        """Start a snapshot for the waiting followers, or for the clients if no follower is waiting."""
         if self._preparation is not None or not (self._followers or self._clients) or self._compacts_first():
             return
         is_for_followers, has_extension = bool(self._followers), False
@@ -185,7 +185,7 @@ class SnapshotSender:
             self._timer.call_later(CHECK_INTERVAL_S, self._check)
 
     def _check(self) -> None:
-        """Start a snapshot that was waiting for a compaction, and abort snapshots that delay one too long."""
+        """Start a snapshot that has waited for a compaction. Abort snapshots that starve a compaction."""
         self._is_checking = False
         member = self._member
         if member.is_stopped:

@@ -2,7 +2,8 @@
 
 from typing import Final
 
-# A volume is low below this share of free space, unless WARNING_QUOTAS quotas and PLENTY_BYTES still fit.
+# A volume counts as low if less than this fraction is free, unless the free space is at least
+# `WARNING_QUOTAS` times the quota plus `PLENTY_BYTES`.
 WARNING_SHARE: Final = 0.2
 WARNING_QUOTAS: Final = 4
 # The writes of one heartbeat interval cannot fill this much free space.
@@ -11,7 +12,8 @@ PLENTY_BYTES: Final = 1 << 30
 RESERVE_SHARE: Final = 0.02
 RESERVE_BYTES_MIN: Final = 1 << 20
 RESERVE_BYTES_MAX: Final = 256 << 20
-# A member with a full volume does not count on a peer that can accept fewer bytes: both may exit together.
+# A peer with fewer writable bytes than this does not count toward the quorum when a member with a full volume
+# decides whether to exit, because both might exit together.
 PEER_BYTES_MIN: Final = 16 << 20
 
 

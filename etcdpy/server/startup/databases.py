@@ -92,7 +92,7 @@ class DatabaseFiles:
         return backend
 
     def _handle_lock_error(self, error: OSError) -> None:
-        """Handle an mlock failure: fatal at startup, but later only a warning, as it just affects speed."""
+        """Raise an mlock error at startup. Later, only log it, because the lock affects only speed."""
         if self._is_starting:
             raise error
         self._log.warn("database is not completely locked in memory", error=str(error))

@@ -104,7 +104,8 @@ class _Fields:
         text = self._values.get(name)
         if text is None:
             return 0
-        digits = text.lstrip("0")[:30] or "0"  # enough to exceed the maximum; `int` refuses thousands
+        # 30 digits are enough to exceed the maximum, and `int` rejects strings with thousands of digits.
+        digits = text.lstrip("0")[:30] or "0"
         if not (text.isascii() and text.isdigit()) or int(digits) > UINT64_MAX:
             raise V2Error(code, f'invalid value for "{name}"')
         return int(digits)
