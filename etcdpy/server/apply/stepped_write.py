@@ -14,7 +14,7 @@ transitions:
       see its writes                   the last step publishes all writes atomically    finished
     any paused state                   a snapshot from the leader replaces the store    discarded
 
-A request may pause while it reads, because later entries wait for it. While it is staged, readers, flushes,
+Pausing during the reads is safe, because later entries wait. While a request is staged, readers, flushes,
 hashes and snapshots see the previous revision, so after a crash the entry is applied again from the start.
 """
 
