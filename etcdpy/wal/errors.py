@@ -81,7 +81,7 @@ class LogFailed(WalError):
 
     def __init__(self, path: Path, error: OSError) -> None:
         super().__init__(
-            f"{path}: write failed ({error}). No more entries are accepted; acknowledged writes "
+            f"{path}: I/O error ({error}). No more entries are accepted; acknowledged writes "
             "are safe. Free some space or replace the disk, then restart this member."
         )
 
@@ -95,7 +95,7 @@ class SnapshotFailed(WalError):
 
     def __init__(self, path: Path, error: OSError) -> None:
         super().__init__(
-            f"{path}: write failed ({error}). Acknowledged writes are safe in the log. Free some space "
+            f"{path}: I/O error ({error}). Acknowledged writes are safe in the log. Free some space "
             "or replace the disk, then restart this member."
         )
         self.lacks_room = error.errno in NO_ROOM

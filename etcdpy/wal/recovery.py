@@ -175,7 +175,7 @@ class Recovery:
             else:
                 assert kind is RecordKind.CRC, f"no reader for {kind}"  # the scan has already verified it
         if head:
-            raise CorruptRecord(scan.path, scan.offset, "the segment has no header records")
+            raise CorruptRecord(scan.path, scan.offset, "the header of the segment is incomplete")
 
     def finish(self, directory: Path) -> Recovered:
         """Validate and return the recovered contents of the log."""
