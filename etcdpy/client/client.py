@@ -180,9 +180,9 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
     def close(self) -> None:
         """Stop all RPCs, watches and renewals, and close the connections. This also closes all copies.
 
-        Callers that are waiting for a lock, an election, a permit or an item get `Closed`, and are removed
-        from the waiting line, which takes at most 2 s. Anything already held, and all other leases, expire
-        with their TTL.
+        Calls that are waiting for a lock, an election, a permit or an item raise `Closed`. Removing their
+        keys from the wait queues takes at most 2 s. Anything already held, and all other leases, expire with
+        their TTL.
         """
         run_sync(self._leave_lines())
         self._close_streams()
@@ -298,9 +298,9 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
     async def close(self) -> None:
         """Stop all RPCs, watches and renewals, and close the connections. This also closes all copies.
 
-        Callers that are waiting for a lock, an election, a permit or an item get `Closed`, and are removed
-        from the waiting line, which takes at most 2 s. Anything already held, and all other leases, expire
-        with their TTL.
+        Calls that are waiting for a lock, an election, a permit or an item raise `Closed`. Removing their
+        keys from the wait queues takes at most 2 s. Anything already held, and all other leases, expire with
+        their TTL.
         """
         await self._leave_lines()
         await self._transport.finish_shielded()
@@ -320,7 +320,7 @@ def _merge_settings(settings: Settings | None, **arguments: Any) -> Settings:
     """Merge the explicitly passed arguments into `settings`. Raises ValueError on a contradiction."""
     defaults = Settings()
     settings = settings or defaults
-    # Compare by identity, so that an explicit argument counts even if it equals its default.
+    # Detect omitted arguments by identity: an argument that merely equals its default was passed explicitly.
     omitted = {"endpoints": DEFAULT_ENDPOINT, "timeout": _TIMEOUT_S}
     given = {name: value for name, value in arguments.items() if value is not omitted.get(name)}
     if "endpoints" in given:

@@ -35,7 +35,7 @@ class BaseElection(QueueEntry):
 
     @sync_or_async
     async def proclaim(self, value: str | bytes) -> None:
-        """Publish a new value while this client is the leader. Raises NotHeld."""
+        """Publish a new value as the leader. Raises NotHeld if this client is not the leader."""
         claim = self._held_claim()
         assert claim.lease is not None
         put = op.put(claim.key, value, lease=claim.lease.id)
@@ -45,7 +45,7 @@ class BaseElection(QueueEntry):
 
     @sync_or_async
     async def resign(self) -> None:
-        """Resign as leader, or abort a running `campaign`, which raises NotHeld. Otherwise do nothing."""
+        """Resign as leader, or make a running `campaign` raise NotHeld. Otherwise do nothing."""
         await self._release()
 
     @sync_or_async
@@ -64,7 +64,7 @@ class BaseElection(QueueEntry):
                 yield leader
 
     async def _observe(self) -> AsyncGenerator[tuple[Header, KeyValue]]:
-        """Iterate over the leaders, each with a header that has the revision at which it was seen."""
+        """Yield each leader together with a header whose revision is when that leader was observed."""
         last_revision = 0
         while True:
             found = await self._client._run(op.get(prefix(self._prefix)))
@@ -100,7 +100,7 @@ def _apply_revision(events: deque[Event], candidates: dict[bytes, KeyValue]) -> 
 
 
 class Election(BaseElection, SyncMixin):
-    """An election. Leaving its `with` block resigns."""
+    """An election. The client resigns when it exits the `with` block."""
 
     def __enter__(self) -> Self:
         return self
@@ -112,7 +112,7 @@ class Election(BaseElection, SyncMixin):
 
 
 class AsyncElection(BaseElection, AsyncMixin):
-    """An election. Leaving its `async with` block resigns."""
+    """An election. The client resigns when it exits the `async with` block."""
 
     async def __aenter__(self) -> Self:
         return self

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 class BaseLock(QueueEntry):
     """Base class of `Lock` and `AsyncLock`. A lock is held by a client, not by a thread or task.
 
-    A lock is held only while its lease is held; otherwise `check` raises an error. To prevent a write after
-    the lock is lost, add `condition` to the write's transaction.
+    A lock is held only while its lease is held. Once the lock is lost, `check` raises an error. To prevent a
+    write after such a loss, add `condition` to the write's transaction.
     """
 
     @sync_or_async
@@ -31,7 +31,7 @@ class BaseLock(QueueEntry):
 
     @sync_or_async
     async def release(self) -> None:
-        """Release the lock. Raises NotHeld."""
+        """Release the lock. Raises NotHeld if it was not acquired."""
         await self._withdraw(self._owned_claim() or self._held_claim())
 
 

@@ -1,7 +1,7 @@
-"""The waiting-line keys of locks and elections: the name, a slash, and the lease id.
+"""Wait-queue keys of locks and elections. A key consists of the name, a slash, and the lease id.
 
-etcd's Go recipes, its Lock and Election services, and `etcdctl lock` and `elect` use the same keys, so all of
-them exclude each other.
+etcd's Go recipes, its Lock and Election services, and `etcdctl lock` and `elect` use the same keys, so mutual
+exclusion also holds between them and this client.
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ if TYPE_CHECKING:
     from etcdpy.client.lease import AsyncLease, Lease
     from etcdpy.client.results import KeyValue
 
-# How long the client watches for the effect of a write that got no response.
+# How long the client watches for a write that got no response, in case it is applied late.
 LATE_WRITE_S_MAX: Final = 3600.0
 LATE_WRITE_CHECK_S: Final = 5.0
 
 
 class QueueEntry(LineEntry):
-    """A line entry whose key is named after its lease, so each lease has at most one entry per line."""
+    """A participant in a wait queue whose key is named after its lease, so a lease can queue only once."""
 
     def __init__(self, client: LineCalls, name: Key, ttl: int, lease: Lease | AsyncLease | None) -> None:
         super().__init__(client, as_bytes(name), as_bytes(name) + b"/", ttl, lease)
 
     async def _prepare(self, claim: Claim) -> bool:
-        """Ensure that no other claim uses the same key, because both would count as the owner.
+        """Ensure that no other claim uses this claim's key; otherwise both would count as the owner.
 
         Return False if the deadline passes while an earlier claim is still being removed.
         """
@@ -42,8 +42,8 @@ class QueueEntry(LineEntry):
             if (other := self._reserve_key(claim)) is claim:
                 break
             if other.lease is not None and not other.lease.is_held:
-                # The same lease was resumed through a new object. Withdraw the old claim now, because
-                # releasing it later would delete our key.
+                # The other claim uses an old object for the same lease. Withdraw that claim now, because
+                # releasing it later would delete the key that both claims share.
                 await self._withdraw(other)
             if not other.is_withdrawn:
                 raise NotHeld(f"{self._name!r} is held or requested already with lease {lease.id:x}")
@@ -52,11 +52,11 @@ class QueueEntry(LineEntry):
         return True
 
     def _name_in_client(self, lease: Lease | AsyncLease) -> tuple[int, bytes]:
-        """Return an id for the key that is unique across the client's namespaces, which share leases."""
+        """Return an id for the key that is unique across namespaces, since those can share a lease."""
         return lease.id, self._client._caller.cluster_key(self._prefix)
 
     def _reserve_key(self, claim: Claim) -> Claim:
-        """Reserve the lease's key for this claim if it is free. Return the claim that has the key."""
+        """Reserve the lease's key for `claim` unless it is taken. Return the claim that reserved the key."""
         assert claim.lease is not None
         stream, name = claim.lease._stream, self._name_in_client(claim.lease)
         with stream.lock:
@@ -76,7 +76,7 @@ class QueueEntry(LineEntry):
                 self._record_write(claim, value)
 
     def _record_write(self, claim: Claim, value: bytes) -> None:
-        """Record a write of the key. Start `_undo_late_writes` for the first one that got no response."""
+        """Record a write of the key. The first write that gets no response starts `_undo_late_writes`."""
         assert claim.lease is not None
         stream, name = claim.lease._stream, self._name_in_client(claim.lease)
         with stream.lock:
@@ -91,10 +91,10 @@ class QueueEntry(LineEntry):
                 writes.claimed_revision = claim.revision
 
     async def _undo_late_writes(self, key: bytes, writes: LateWrites) -> None:
-        """Delete the key whenever it exists without a claim.
+        """Watch the key, and delete it whenever a late write creates it without a claim.
 
-        A frozen member can apply a write after the claim has ended. The key would then block the line for as
-        long as its lease is renewed.
+        A frozen member can apply a write after the claim has ended. The orphaned key would then block the
+        wait queue for as long as its lease is renewed.
         """
         lease, guard = self._given_lease, self._new_claim(None)
         assert lease is not None
@@ -131,7 +131,7 @@ class QueueEntry(LineEntry):
 
     async def _delete_key(self, claim: Claim) -> None:
         revision = claim.revision
-        if not revision:  # the write has failed, but may have been applied
+        if not revision:  # the write returned an error, but may have been applied
             found = (await self._client._run(op.get(claim.key))).kv
             if found is None:
                 return

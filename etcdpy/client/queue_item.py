@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from etcdpy.client.results import KeyValue, TxnResult
     from etcdpy.client.waiting_line import Claim, LineCalls
 
-# Maximum random backoff after a conflict, for workers whose timeout has expired and that bypass the line.
+# Maximum random backoff after a conflict. It applies to timed-out workers, which bypass the wait queue.
 CONFLICT_PAUSE_S: Final = 0.02
 _NO_RETRIES: Final = RetryPolicy()
 
@@ -37,8 +37,8 @@ _NO_RETRIES: Final = RetryPolicy()
 class BaseQueueItem(UniqueEntry):
     """Base class of `QueueItem` and `AsyncQueueItem`: an item that this worker has taken from a queue.
 
-    The item is held only while its lease is held. After that it returns to the queue, and neither `done` nor
-    a transaction with `condition` succeeds.
+    The item is held only while its lease is held. Once the lease is lost, the item returns to the queue, and
+    neither `done` nor a transaction with `condition` succeeds.
 
     Attributes:
         value: the value that was passed to `put`.
@@ -132,7 +132,7 @@ class BaseQueueItem(UniqueEntry):
                 await self._transport.sleep(self._client._caller.rng.uniform(0, CONFLICT_PAUSE_S))
 
     async def _take_out_of_turn(self, claim: Claim) -> bool:
-        """Bypass the line and take a ready item, so that `get` times out only if no item is ready."""
+        """Bypass the wait queue and take a ready item, so that `get` times out only if none is ready."""
         claim.deadline = time.monotonic()
         return await self._take_turn(claim)
 
@@ -153,7 +153,7 @@ class BaseQueueItem(UniqueEntry):
         try:
             value = (await self._read(claim, op.get(self._keys.items + delivery.id))).value
             if value is None:
-                return True  # the item was deleted, and `_take` clears its slot
+                return True  # the item was deleted; `_take` will clear its slot
         except ResourceExhausted as error:
             if not is_response_too_large(error):
                 raise
@@ -182,7 +182,8 @@ class BaseQueueItem(UniqueEntry):
         except ResourceExhausted as error:
             if not is_response_too_large(error):
                 raise
-            # This counts as a failed delivery. Otherwise the item would block the queue despite the policy.
+            # Count this as a failed delivery, or the oversized item would block the queue despite the retry
+            # policy.
             text = (
                 f"the item {delivery.id.decode()} of {self._name!r} exceeds `max_message_bytes`: {error.text}"
             )
@@ -237,7 +238,7 @@ class BaseQueueItem(UniqueEntry):
         then: op.KeyOperation[object] | Iterable[op.KeyOperation[object]],
         when: Compare | Iterable[Compare],
     ) -> KeyValue | None:
-        """Retry the transaction of `done` until it gets a response, and return the slot's owner key."""
+        """Retry the transaction of `done` until a response arrives. Return the slot's owner key."""
         assert self._delivery is not None
         read = op.get(self._keys.owner(self._delivery))
         txn = op.txn(self._condition_of(claim), [*self._keys.finish(self._delivery), read], read)
@@ -253,7 +254,7 @@ class BaseQueueItem(UniqueEntry):
         return reads_of(await self._repeat(claim, send))[0].kv
 
     async def _leave_block(self, error: BaseException | None) -> None:
-        """Complete the item if the `with` block succeeded without calling `done`; otherwise release it."""
+        """Complete the item if its `with` block neither raised nor called `done`; otherwise release it."""
         claim = self._claim
         if claim is None:
             return
@@ -269,8 +270,8 @@ class BaseQueueItem(UniqueEntry):
     async def _before_removal(self, claim: Claim) -> None:
         """Delay an unfinished item, or make it a dead letter if this was its last attempt.
 
-        If that write fails, the item returns at once, and the next worker writes the dead letter if one is
-        due.
+        If the write fails, the item returns to the queue at once. The next worker then makes it a dead letter
+        if no attempts are left.
         """
         policy, delivery = self._policy, self._delivery
         if self._is_done or delivery is None or not delivery.attempt:
@@ -296,18 +297,18 @@ class BaseQueueItem(UniqueEntry):
         txn = op.txn(
             compare.value(owner, "==", _token(claim)),
             [self._keys.record_attempts(delivery, delivery.attempt - 1), op.delete(owner)],
-            op.txn(claim.key_exists, op.delete(claim.key)),  # a take that is still in flight then fails
+            op.txn(claim.key_exists, op.delete(claim.key)),  # makes an in-flight `take` fail
         )
         if claim.lease is not None and claim.lease.is_held:
-            with contextlib.suppress(EtcdError):  # the attempt then counts, as if the worker had crashed
+            with contextlib.suppress(EtcdError):  # on failure the attempt counts, as after a crash
                 await self._client._send(rpcs.TXN, txn.request, repeatable=True)
 
     async def _record_failure(self, claim: Claim) -> None:
-        """Delay the item or make it a dead letter. This also deletes its owner key, so retries are safe."""
+        """Delay the item or make it a dead letter. Safe to retry, because the write ends the ownership."""
         delivery, is_owner = self._delivery, self._condition_of(claim)
         assert delivery is not None
         value = None if self._is_too_large else self.value
-        if value is None:  # the response with the owner key's revision was lost too
+        if value is None:  # the oversized response also held the owner key's revision
             is_owner = compare.value(self._keys.owner(delivery), "==", _token(claim))
         if self._policy.is_exhausted(delivery.attempt):
             await self._bury(delivery, [is_owner], value, delivery.count, self._error)
@@ -321,7 +322,7 @@ class BaseQueueItem(UniqueEntry):
     async def _bury(
         self, delivery: Delivery, conditions: list[Compare], value: bytes | None, deliveries: int, error: str
     ) -> None:
-        """Make an item a dead letter. Safe to retry, because the writes make the conditions false.
+        """Make an item a dead letter. Safe to retry: once the writes are applied, `conditions` are false.
 
         Args:
             value: the item's value; None if it is too large for this client to read.
@@ -334,7 +335,8 @@ class BaseQueueItem(UniqueEntry):
                 await send(op.txn(conditions, [*writes, disown], keys.padding()).request)
                 return
             except EtcdError as refusal:
-                # The request may be too large. The client, proxies and servers each use a different error.
+                # Treat any permanent error as "request too large": the client, proxies and servers each
+                # report that differently.
                 if is_temporary(refusal):
                     raise
         writes = keys.bury_in_slot(delivery, encode_dead_letter(b"", deliveries, error))
@@ -349,7 +351,7 @@ class BaseQueueItem(UniqueEntry):
 
 
 def _token(claim: Claim) -> bytes:
-    """Return the value of the slot's owner key, which identifies this claim."""
+    """Return the token that identifies this claim. It is stored as the value of the slot's owner key."""
     return b"%d" % claim.revision
 
 

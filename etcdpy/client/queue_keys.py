@@ -1,6 +1,6 @@
 """The keys of a work queue, and the transactions that change them. This module sends no requests.
 
-Below `NAME.queue/` are the workers' waiting line (see `unique_entry`) and these keys:
+Below `NAME.queue/` are the workers' wait queue (see `unique_entry`) and these keys:
 
     items/ID        an item, from its put until it is done. Ids begin with a revision and define the order.
     cursor          an id. Every item before it is in a slot, so a search for new items starts here.
@@ -8,22 +8,22 @@ Below `NAME.queue/` are the workers' waiting line (see `unique_entry`) and these
     slots/N/owner   exists while a worker holds the slot's item; it is attached to the worker's lease.
     slots/N/delay   the time, in nanoseconds since 1970, before which the item is not delivered again. It is
                     attached to a lease that expires no earlier.
-    slots/N/dead    marks the item as a dead letter that was too large to be written to `dead/ID`. It holds
+    slots/N/dead    marks the item as a dead letter that was too large to be written to `dead/ID`. It stores
                     the dead letter's header; the value stays in `items/ID`.
-    attempts/N      an id, and how often workers with a retry policy have taken that item from slot N. Other
-                    workers are not counted: they retry at once, and would use up the limit during an outage.
+    attempts/N      an id, and how often workers with a retry policy took that item from slot N. Other
+                    workers are not counted: they retry at once, so an outage would use up the limit.
     dead/ID         a dead letter (see `queue_retries`), which replaces the item and its slot.
     added/TOKEN     the receipt of a put, which makes the put safe to retry. It expires.
 
-A slot with an item but no owner holds an item that has returned to the queue. The first worker in the line
-takes an item and leaves the line in one transaction. The line only provides fairness and avoids conflicts;
-the conditions of a `Delivery` alone ensure that no two workers take the same item.
+If a slot has an `item` key but no `owner` key, its item has returned to the work queue. The first waiting
+worker takes an item and leaves the wait queue in one transaction. The wait queue only provides fairness and
+avoids conflicts; the conditions of a `Delivery` alone ensure that no two workers take the same item.
 
 Earlier releases treat every slot key other than `item` as an owner. They therefore skip a `dead` item, and
 deliver a delayed item only after the lease of its delay has expired.
 
-A server scans tombstones until they are compacted. Therefore slots are reused, and no read starts before the
-cursor: taking an item costs the same after 100,000 others.
+A server scans tombstones until they are compacted. To avoid them, slots are reused and no read starts before
+the cursor. Taking an item therefore costs the same after 100,000 earlier items.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ if TYPE_CHECKING:
     from etcdpy.client.compare import Compare
     from etcdpy.client.results import KeyValue, TxnResult
 
-# A search for new items first covers these numbers of revisions after the cursor, then the whole queue. etcd
-# counts all keys in the range of a read even if the read has a limit, so small ranges are cheaper.
+# Sizes, in revisions after the cursor, of the ranges that are searched for new items before the whole queue
+# is. Small ranges are cheaper, because etcd counts all keys in a range even if the read has a limit.
 _SEARCH_REVISIONS: Final = (16, 2048)
 _REVISION_DIGITS: Final = 16
 _PADDING_BYTES: Final = 1024
@@ -68,14 +68,14 @@ class QueueState:
 
 @dataclass(slots=True)
 class Delivery:
-    """An item that a worker is about to take, and the conditions under which it is still the next one."""
+    """An item that a worker is about to take, and the conditions that verify it is still the next item."""
 
     id: bytes
     slot: bytes
     count: int
     conditions: list[Compare]
     attempt: int = 0
-    """The number of this delivery among those to workers with a retry policy; 0 for other workers."""
+    """The attempt number, counting only deliveries to workers with a retry policy; 0 without a policy."""
 
 
 class QueueKeys:
@@ -93,11 +93,11 @@ class QueueKeys:
     def add(
         self, values: Sequence[bytes], revision: int, token: bytes, lease: int
     ) -> op.KeyOperation[TxnResult]:
-        """Return a transaction that adds items. It is idempotent for as long as the receipt's lease lives.
+        """Return a transaction that adds items. It is idempotent until the receipt's lease expires.
 
         Args:
-            revision: the store's revision after the put began, which sorts these ids after those of earlier
-                puts.
+            revision: a store revision that was read after the put began. It prefixes the new ids, so they
+                sort after the ids of earlier puts.
         """
         ids = [b"%016x-%s-%02x" % (revision, token, number) for number in range(len(values))]
         receipt = self.base + b"added/" + token
@@ -106,7 +106,8 @@ class QueueKeys:
             [
                 op.put(receipt, b"", lease=lease),
                 *(op.put(self.items + id, value) for id, value in zip(ids, values, strict=True)),
-                # Rewind the cursor if later items of a concurrent put have already been delivered.
+                # Rewind the cursor if it has passed these ids, because a concurrent put's items were
+                # delivered first.
                 op.txn(compare.value(self.cursor, ">", ids[0]), op.put(self.cursor, ids[0])),
             ],
         )
@@ -114,7 +115,7 @@ class QueueKeys:
     # Finding the next item.
 
     def read_state(self, *others: op.KeyOperation[object]) -> op.KeyOperation[TxnResult]:
-        """Return the transaction that `state_from` parses, followed by `others` at the same revision."""
+        """Return a transaction that reads the state for `state_from`, and then executes `others`."""
         return op.txn((), [op.get(self.cursor), op.get(prefix(self._slots)), *others])
 
     def state_from(self, done: TxnResult) -> QueueState:
@@ -150,7 +151,7 @@ class QueueKeys:
         return Delivery(id, slot, kv.version + 1, [compare.mod_revision(kv.key, "==", kv.mod_revision)])
 
     def searches(self, state: QueueState) -> Iterator[op.KeyOperation[GetResult]]:
-        """Yield reads of growing ranges of items. Stop at the first in which `find_new` finds an item."""
+        """Yield reads of growing ranges of items. The caller stops once `find_new` finds an item."""
         start = self.items + state.cursor
         limit = 1 + sum(kv.value >= state.cursor for kv in state.delivered.values())
         for span in _SEARCH_REVISIONS if state.cursor else ():
@@ -179,7 +180,7 @@ class QueueKeys:
 
     @property
     def watched(self) -> KeyRange:
-        """The keys whose changes can make an item available."""
+        """The range of keys in which a change can make an item available."""
         return KeyRange(self.items, prefix(self._slots).end)
 
     # Taking and finishing an item.
@@ -204,10 +205,10 @@ class QueueKeys:
     def take(
         self, delivery: Delivery, entry: bytes, is_first: Compare, token: bytes, lease: int
     ) -> op.KeyOperation[TxnResult]:
-        """Return a transaction that takes an item and removes the worker's entry from the line.
+        """Return a transaction that takes an item and deletes `entry`, the worker's wait-queue key.
 
-        It is safe to retry, because `is_first` is false once that entry is deleted. Both branches read the
-        owner key, the item and the entry.
+        The transaction is safe to retry, because `is_first` is false once `entry` is deleted. Both branches
+        read the owner key, the item and `entry`.
         """
         item, slot, owner = self.items + delivery.id, self._slot(delivery), self.owner(delivery)
         conditions = [is_first, *delivery.conditions]
@@ -228,7 +229,7 @@ class QueueKeys:
         return op.txn([*conditions, compare.exists(item)], [*writes, *reads], [clear_slot, *reads])
 
     def finish(self, delivery: Delivery) -> list[op.KeyOperation[object]]:
-        """Return the operations that complete an item. They bump the owner key's version as a receipt."""
+        """Return the operations that complete an item. The owner key's version is bumped to record this."""
         return [
             op.delete(self.items + delivery.id),
             op.delete(self._slot(delivery)),
@@ -254,7 +255,7 @@ class QueueKeys:
     def padding(self) -> op.KeyOperation[object]:
         """Return a dummy read that makes the `bury` request larger than the `revive` request.
 
-        A server that accepts a dead letter then also accepts the request to retry it.
+        A dead letter that fits the server's request size limit can therefore always be revived.
         """
         return op.get(self.dead + b"_" * (len(self.base) + _PADDING_BYTES))
 
@@ -272,7 +273,7 @@ class QueueKeys:
         return self._remove_letter(letter, [op.put(self.items + id, value), self._rewind(id)])
 
     def revive_in_slot(self, id: bytes, marker: KeyValue) -> op.KeyOperation[TxnResult]:
-        """Return the transaction of `revive` for an item that `bury_in_slot` has marked."""
+        """Like `revive`, but for an item that `bury_in_slot` has marked as a dead letter."""
         return self._remove_letter(marker, [_delete_slot_of(marker), self._rewind(id)])
 
     def delete_in_slot(self, id: bytes, marker: KeyValue) -> op.KeyOperation[TxnResult]:
@@ -286,8 +287,8 @@ class QueueKeys:
         return op.txn(is_unchanged, [op.delete(letter.key), *writes])
 
     def _rewind(self, id: bytes) -> op.KeyOperation[object]:
-        # Always rewrite the cursor. A worker that has already read the item's old slot would otherwise skip
-        # the item.
+        # Write the cursor even if its value stays the same. That invalidates the `Delivery` of a worker that
+        # saw the item in its old slot, and would otherwise skip the item.
         rewind = op.txn(
             compare.value(self.cursor, ">", id), op.put(self.cursor, id), op.put(self.cursor, None)
         )

@@ -1,6 +1,6 @@
 """Semaphores: locks that a limited number of clients can hold at the same time.
 
-Each key in the waiting line stores its client's limit. A client respects its own limit and the limits in all
+Each client stores its limit in its wait-queue key. A client respects its own limit and the limits in all
 older keys, so the number of holders never exceeds any holder's limit.
 """
 
@@ -27,8 +27,8 @@ _LIMIT_MAX: Final = 2**62
 class BaseSemaphore(UniqueEntry):
     """Base class of `Semaphore` and `AsyncSemaphore`. One object holds at most one permit.
 
-    A permit is held only while its lease is held; otherwise `check` raises an error. To prevent a write after
-    the permit is lost, add `condition` to the write's transaction.
+    A permit is held only while its lease is held. Once the permit is lost, `check` raises an error. To
+    prevent a write after such a loss, add `condition` to the write's transaction.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class BaseSemaphore(UniqueEntry):
 
     @sync_or_async
     async def release(self) -> None:
-        """Release the permit. Raises NotHeld."""
+        """Release the permit. Raises NotHeld if none was acquired."""
         await self._withdraw(self._owned_claim() or self._held_claim())
 
     async def _acquire_permit(self, timeout: float | None) -> bool:

@@ -1,9 +1,9 @@
-"""The waiting-line keys of semaphores and work queues. Each entry has a unique key.
+"""Wait-queue keys of semaphores and work queues. Each claim writes a unique key.
 
 All keys of such a recipe begin with its name and its kind, such as `jobs.queue/`. Below that prefix are:
 
-    line/ENTRY    the waiting line
-    left/ENTRY    blocks a delayed write of `line/ENTRY`; it expires with the entry's lease
+    line/ENTRY    a client's key in the wait queue
+    left/ENTRY    blocks a delayed write of `line/ENTRY`; it expires with the claim's lease
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _KINDS: Final = (b".semaphore/", b".queue/")
 
 
 def recipe_prefix(name: Key, kind: Literal["semaphore", "queue"]) -> bytes:
-    """Return a recipe's key prefix, which cannot overlap with that of another name. Raises ValueError."""
+    """Return a recipe's key prefix. Raises ValueError for a name whose keys could overlap another's."""
     start = as_bytes(name)
     if not start:
         raise ValueError(f"the name of a {kind} is empty")
@@ -35,15 +35,15 @@ def recipe_prefix(name: Key, kind: Literal["semaphore", "queue"]) -> bytes:
 
 
 class UniqueEntry(LineEntry):
-    """A line entry with a unique key, so that one lease can have several entries in the same line."""
+    """A participant in a wait queue whose key is unique, so that one lease can queue several times."""
 
     def __init__(self, client: LineCalls, base: bytes, ttl: int, lease: Lease | AsyncLease | None) -> None:
         super().__init__(client, base.rpartition(b".")[0], base + b"line/", ttl, lease)
         self._base = base
 
     def _new_entry_name(self) -> bytes:
-        # The timestamp sorts neighbours in the line next to each other, so that a watch on them covers few
-        # other keys. A wrong clock only causes unnecessary events.
+        # A waiter watches the key range of its predecessors. The timestamp sorts keys in queue order, so that
+        # range contains few other keys. A wrong clock only causes unnecessary events.
         return b"%016x-%s" % (time.time_ns(), os.urandom(8).hex().encode())
 
     def _left_key(self, claim: Claim) -> bytes:
@@ -65,9 +65,9 @@ class UniqueEntry(LineEntry):
         """Return the operations that remove a claim without revoking its lease."""
         assert claim.lease is not None
         if claim.is_write_uncertain:
-            # A frozen member may still apply the write, and nobody would delete that key. The `left` key
-            # blocks it.
+            # A frozen member may still apply the write and create an orphaned key. The write is conditional
+            # on the absence of the `left` key, so create that key.
             return [op.delete(claim.key), op.put(self._left_key(claim), b"", lease=claim.lease.id)]
-        if not claim.revision:  # the write failed, so no later claim reuses this key
+        if not claim.revision:  # the write failed, and such a key is never reused
             return [op.delete(claim.key)]
         return [op.txn(claim.key_exists, op.delete(claim.key))]

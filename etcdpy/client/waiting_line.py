@@ -1,16 +1,16 @@
-"""The waiting line on which locks, elections, semaphores and work queues are built.
+"""The wait queue ("line" in names) on which locks, elections, semaphores and work queues are built.
 
 Each client writes a key below a common prefix, attached to its lease. The keys are ordered by creation
 revision. A client becomes an owner when the number of older keys is below the limit, which is 1 except for
-semaphores. Older keys can only disappear, so it stays an owner until its own key is deleted.
+semaphores. That number can only fall, so the client stays an owner until its own key is deleted.
 
-A waiting client reads and watches only the keys directly before its own. A client that leaves therefore wakes
-only a few others, however long the line is.
+A waiter reads and watches only the keys directly before its own. Deleting a key therefore wakes only a few
+waiters, however long the queue is.
 
-The client waits by itself instead of calling etcd's Lock and Election services. Those RPCs block at one
-member; if that member fails, the caller cannot know whether it is queued, owns the lock, or has lost it. Our
-own key can be read at any member: the position in the line survives a member failure, the watch resumes at
-another member, and the loss of the lease signals that the position is gone.
+This module does not call etcd's Lock and Election services. Those RPCs block on one member; if that member
+fails, the caller cannot know whether it is queued, owns the lock, or has lost it. A key, in contrast, can be
+read from any member. The waiter thus keeps its position after a member failure and resumes its watch on
+another member. If the position is gone, the loss of the lease signals that.
 """
 
 from __future__ import annotations
@@ -56,13 +56,13 @@ class LineCalls(WatchCalls, LeaseCalls):
     """The API groups that `LineEntry` needs."""
 
     async def _leave_lines(self) -> None:
-        """Abort all waits and remove their keys before the client is closed. Owners keep their keys."""
+        """Abort all waits and delete the waiters' keys before the client closes. Owners keep their keys."""
         stream, deadline = self._lease_stream, time.monotonic() + REMOVAL_WAIT_S
         with stream.lock:
             stream.is_closing = True
             waiting = list(stream.waiting.items())
-        # Do not rely on the waiting threads for this: `close` may be running in a signal handler that has
-        # interrupted one of them.
+        # Withdraw the claims here instead of in the waiting threads: `close` may be running in a signal
+        # handler that has interrupted one of those threads.
         leaving = [claim for claim, entry in waiting if entry._abandon(claim)]
         for claim in leaving:
             await claim.wait_removed(max(deadline - time.monotonic(), 0.0))
@@ -70,7 +70,7 @@ class LineCalls(WatchCalls, LeaseCalls):
 
 @dataclass(eq=False)
 class Claim:
-    """One attempt to become an owner, from the request until its key is removed."""
+    """One attempt to acquire a lock, leadership, permit or item. It lasts until its key is removed."""
 
     lock: AbstractContextManager[object]
     changed: Condition
@@ -79,12 +79,12 @@ class Claim:
     pid: int = field(default_factory=os.getpid)
     lease: Lease | AsyncLease | None = None
     key: bytes = b""
-    """The claim's key in the line; empty as long as it cannot have been written."""
+    """The claim's key in the wait queue; empty while the key is certain not to exist."""
     revision: int = 0
     watch: BaseWatch | None = None
     is_writing: bool = False
     is_write_uncertain: bool = False
-    """Whether a write of the key got no response, so that a member may still apply it."""
+    """Whether a write of the key got no response. A member may still apply such a write."""
     has_waited: bool = False
     is_owner: bool = False
     is_abandoned: bool = False
@@ -117,7 +117,7 @@ class Claim:
             raise NotHeld("the request was withdrawn while it was in the queue")
 
     def check_key(self, found: KeyValue | None) -> None:
-        """Raise an error if the claim has ended, or if a read of its key shows that the key was deleted."""
+        """Raise an error if the claim has ended, or if `found` shows that the claim's key was deleted."""
         self.check()
         if found is None or found.create_revision != self.revision:
             raise NotHeld(f"the key {self.key!r} was deleted while it was in the queue")
@@ -140,14 +140,14 @@ class Claim:
 
 
 class LineEntry(ABC):
-    """One client's entry in a waiting line. It handles one claim at a time.
+    """One participant in a wait queue, such as a lock object. It handles one claim at a time.
 
     Args:
         client: sends the requests.
         name: the name of the lock or other recipe, for error messages.
-        key_prefix: the common prefix of all keys in the line.
-        ttl: seconds after which the entry expires if this client has died.
-        lease: an existing lease for the key. By default each claim grants its own and revokes it afterwards.
+        key_prefix: the common prefix of all keys in the wait queue.
+        ttl: seconds after which the participant's key expires if this client has died.
+        lease: an existing lease for the key. By default each claim grants a lease and later revokes it.
     """
 
     _limit = 1
@@ -167,22 +167,22 @@ class LineEntry(ABC):
         self._was_lost = False
         self._revision = 0
         self._turn_revision = 0
-        """The revision at which this entry saw that it had become an owner."""
+        """The revision at which this client observed that it had become an owner."""
 
     @property
     def key(self) -> bytes:
-        """The key of this entry; empty while it is not in the line."""
+        """This object's key in the wait queue; empty while it is neither waiting nor an owner."""
         claim = self._claim
         return b"" if claim is None else claim.key
 
     @property
     def revision(self) -> int:
-        """The revision at which this client entered the line. Later owners have higher revisions."""
+        """The revision at which this client joined the wait queue. Later owners have higher revisions."""
         return self._revision
 
     @property
     def is_held(self) -> bool:
-        """Whether this client is an owner: it has acquired, has not released, and its lease is held."""
+        """Whether this client is an owner: it has acquired and not released, and its lease is held."""
         claim = self._owned_claim()
         return claim is not None and claim.lease is not None and claim.lease.is_held
 
@@ -235,18 +235,18 @@ class LineEntry(ABC):
         return True
 
     def _limit_of(self, other: KeyValue) -> int:
-        """Return the maximum number of owners that another client's entry allows."""
+        """Return the maximum number of owners that another client's wait-queue key allows."""
         return 1
 
     async def _take_turn(self, claim: Claim) -> bool:
-        """Become an owner after reaching the front of the line. Return False on timeout."""
+        """Become an owner after reaching the front of the wait queue. Return False on timeout."""
         own = await self._read(claim, op.get(claim.key))
         claim.check_key(own.kv)
         self._turn_revision = own.header.revision if claim.has_waited else claim.revision
         return True
 
     async def _take_out_of_turn(self, claim: Claim) -> bool:
-        """Try to become an owner after the wait in the line has timed out. Return whether that worked."""
+        """Make a last attempt to become an owner after the wait has timed out. Return True on success."""
         return False
 
     async def _before_removal(self, claim: Claim) -> None:  # noqa: B027 - only queues need it
@@ -261,7 +261,7 @@ class LineEntry(ABC):
         return Claim(self._lock, self._transport.new_condition(self._lock), deadline, lease=self._given_lease)
 
     def _owned_claim(self) -> Claim | None:
-        """Return the claim if it has become an owner, even if its lease has been lost since."""
+        """Return the current claim if it has acquired ownership, even if its lease was lost since."""
         claim = self._claim
         return claim if claim is not None and claim.is_owner else None
 
@@ -274,7 +274,7 @@ class LineEntry(ABC):
         return claim
 
     async def _acquire(self, value: bytes, timeout: float | None) -> bool:
-        """Wait until this client is an owner. After `timeout` seconds, leave the line and return False."""
+        """Wait until this client is an owner. After `timeout` seconds, withdraw and return False."""
         deadline = self._client._caller.deadline(checked_timeout(timeout))
         with self._lock:
             if self._claim is not None and self._claim.pid == os.getpid():
@@ -299,20 +299,20 @@ class LineEntry(ABC):
         except BaseException as error:
             await self._withdraw_quietly(claim)
             if claim.is_abandoned and isinstance(error, EtcdError):
-                claim.check_wanted()  # raises Closed, the cause of the other error
+                claim.check_wanted()  # raises Closed, because closing caused `error`
             raise
         return False
 
     async def _release(self) -> None:
-        """Leave the line, whether this client is an owner or still waiting."""
+        """Leave the wait queue, whether this client is an owner or still waiting."""
         if (claim := self._claim) is not None:
             await self._withdraw(claim)
 
     async def _create_key(self, claim: Claim, value: bytes, *conditions: Compare) -> None:
         """Write `claim.key` unless it exists, and record its revision.
 
-        The request is safe to retry, because a duplicate finds the existing key. A duplicate that is applied
-        after the claim has ended is rejected or undone: see `is_write_uncertain`.
+        The request is safe to retry, because a duplicate finds the existing key. If a duplicate is applied
+        after the claim has ended, the subclass rejects or undoes it; see `Claim.is_write_uncertain`.
         """
         assert claim.lease is not None
         put = op.put(claim.key, value, lease=claim.lease.id)
@@ -323,8 +323,8 @@ class LineEntry(ABC):
             claim.is_write_uncertain = False
         except EtcdError as error:
             if isinstance(error, NotSent) or not is_temporary(error):
-                # The write cannot be applied later. It may have been applied already, as when it exceeded the
-                # quota.
+                # After this error the write cannot be applied later. It may have been applied already, for
+                # example if the error reports an exceeded quota.
                 claim.is_write_uncertain = False
                 claim.key = claim.key if error.maybe_applied else b""
                 raise
@@ -335,8 +335,8 @@ class LineEntry(ABC):
         claim.revision = 0 if found.kv is None else found.kv.create_revision
         claim.check_key(found.kv)
         if found.kv is not None and found.kv.value != value:
-            # An earlier claim with this lease wrote the key. Replace its value; the condition makes retries
-            # safe.
+            # The key was written by an earlier claim with the same lease. Replace the value; the condition
+            # makes retries safe.
             replace = op.txn(compare.mod_revision(claim.key, "==", found.kv.mod_revision), put)
             await self._repeat(claim, lambda: self._client._run(replace))
 
@@ -346,7 +346,8 @@ class LineEntry(ABC):
     async def _repeat(self, claim: Claim, call: Callable[[], Awaitable[T]]) -> T:
         """Retry a request after member failures, until the claim ends or its wait times out.
 
-        The request must be a read, or a transaction whose own writes make its conditions false.
+        The request must be safe to retry: a read, or a transaction whose conditions are false once it has
+        been applied.
         """
         while True:
             try:
@@ -360,7 +361,7 @@ class LineEntry(ABC):
             await self._transport.sleep(RETRY_PAUSE_S)
 
     async def _try_members(self, call: Callable[[], Awaitable[T]], is_useful: Callable[[], bool]) -> T:
-        """Send an idempotent request. After a timeout at one member, retry at each of the other members."""
+        """Send an idempotent request. If one member times out, retry on each of the other members."""
         for _ in self._client.endpoints:
             try:
                 return await call()
@@ -391,7 +392,7 @@ class LineEntry(ABC):
         on_end.append(claim.interrupt_if_lease_ended)
         try:
             while True:
-                claim.check()  # poll, because no callback reports the expiry of a released lease
+                claim.check()  # poll: after `lease.release()`, no callback reports the expiry
                 left = math.inf if claim.deadline is None else claim.deadline - time.monotonic()
                 step_s = min(left, recheck_at - time.monotonic(), WAIT_S_MAX)
                 try:
@@ -414,17 +415,18 @@ class LineEntry(ABC):
             watch._cancel()
         return True
 
-    # Entering the line.
+    # Joining the wait queue.
 
     async def _wait_for_turn(self, claim: Claim, value: bytes) -> bool:
-        """Write our key and wait until it reaches the front of the line. Return False on timeout."""
+        """Write the claim's key and wait until it reaches the queue's front. Return False on timeout."""
         if not await self._prepare(claim):
             return False
-        # Shield the write: a cancelled one could still be applied after its key has been removed.
+        # Shield the write from cancellation. A cancelled write could be applied after the cleanup has deleted
+        # the key, and create it again.
         await self._transport.run_shielded(self._enqueue(claim, value))
         claim.check()
-        # Read `2 * limit - 1` older keys, so that a waiter needs another read only after `limit` of them are
-        # gone.
+        # Read the nearest `2 * limit - 1` older keys. The waiter needs fewer than `limit` keys ahead, so it
+        # reads again only after `limit` of these keys are deleted.
         nearest = op.get(
             prefix(self._prefix),
             sort_by="create",
@@ -444,7 +446,7 @@ class LineEntry(ABC):
             claim.check()
             claim.is_writing = True
         try:
-            if claim.lease is None:  # a lease whose grant got no response expires harmlessly
+            if claim.lease is None:  # safe to retry: a duplicate lease just expires
                 claim.lease = await self._try_members(
                     lambda: self._client._lease(self._ttl, 0, repeatable=True),
                     lambda: not claim.is_withdrawn and claim.seconds_left != 0,
@@ -461,7 +463,7 @@ class LineEntry(ABC):
                 await self._remove(claim)
 
     def _must_wait(self, ahead: Collection[KeyValue]) -> bool:
-        """Return whether one more owner would exceed our limit, or the limit of an entry in `ahead`."""
+        """Return whether one more owner would exceed our limit, or a limit stored in a key of `ahead`."""
         return len(ahead) >= self._limit or any(len(ahead) >= self._limit_of(other) for other in ahead)
 
     async def _wait_until_gone(self, claim: Claim, ahead: GetResult) -> bool:
@@ -475,7 +477,7 @@ class LineEntry(ABC):
         keys = first if first == last else KeyRange(first, last + b"\0")
         return await self._wait_for_event(claim, keys, ahead.header.revision + 1, is_enough, "delete")
 
-    # Leaving the line.
+    # Leaving the wait queue.
 
     async def _withdraw(self, claim: Claim, wait_s: float | None = None) -> None:
         """End a claim and remove its key. A forked child does not remove its parent's key."""
@@ -501,7 +503,7 @@ class LineEntry(ABC):
             pass  # the key expires, or is deleted in the background
 
     def _abandon(self, claim: Claim) -> bool:
-        """Start withdrawing a claim because the client is closing. Return False if it is an owner."""
+        """Start withdrawing a claim because the client is closing. Skip an owner and return False."""
         with claim.lock:
             if claim.is_owner:
                 return False
@@ -510,13 +512,13 @@ class LineEntry(ABC):
         withdrawal = self._withdraw_quietly(claim)
         try:
             self._transport.run_in_background(withdrawal, "leave")
-        # No thread can start during interpreter shutdown; the waiter withdraws the claim
+        # No thread can start during interpreter shutdown. The waiting thread withdraws the claim instead.
         except RuntimeError:
             withdrawal.close()
         return True
 
     async def _remove(self, claim: Claim) -> None:
-        """Delete the claim's key. On failure, its own lease expires or a background task retries."""
+        """Delete the claim's key. On failure, it expires with the claim's own lease or is deleted later."""
         is_finished = True
         try:
             await self._before_removal(claim)
@@ -528,8 +530,9 @@ class LineEntry(ABC):
                 )
             elif claim.lease is not None and claim.key:
                 is_finished = False
-                # Do not block on a lost lease: the cluster is probably unreachable. Another client may still
-                # be renewing the lease, so the key is deleted in the background.
+                # If the lease is lost, the cluster is probably unreachable, so delete the key in the
+                # background. The key may not expire by itself, because another client may be renewing the
+                # lease.
                 if not claim.lease.is_lost:
                     await self._delete_key(claim)
                     is_finished = True
@@ -540,7 +543,7 @@ class LineEntry(ABC):
                 self._transport.run_in_background(self._retry_deletion(claim), "unlock")
 
     async def _retry_deletion(self, claim: Claim) -> None:
-        """Retry deleting a key that would otherwise block the line for as long as its lease is renewed."""
+        """Retry deleting a key, which would otherwise block the wait queue while its lease is renewed."""
         assert claim.lease is not None
         try:
             while True:
@@ -568,7 +571,7 @@ class LineEntry(ABC):
 
 
 def is_temporary(error: EtcdError) -> bool:
-    """Return whether the failed request may succeed at another member, or later."""
+    """Return whether the failed request may succeed on another member, or later."""
     return is_stream_interrupted(error) and not isinstance(error, Closed)
 
 

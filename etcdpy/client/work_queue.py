@@ -1,4 +1,4 @@
-"""Work queues: items are delivered in order, each to one worker at a time, until a worker completes it.
+"""Work queues. Items are delivered in order, and each is held by one worker at a time until it is done.
 
 `queue_keys` describes the stored keys.
 """
@@ -50,7 +50,7 @@ class BaseWorkQueue:
         self._ttl = ttl
         self._lease = lease
         self._spare_names: dict[int, list[bytes]] = {}
-        """Reusable names for entries in the waiting line, by process id. Reuse leaves fewer tombstones."""
+        """Reusable names of wait-queue keys, by process id. Reusing them leaves fewer tombstones."""
 
     @sync_or_async
     async def put(self, value: str | bytes) -> None:
@@ -98,7 +98,7 @@ class BaseWorkQueue:
             self._keys.read_state(op.get(prefix(self._keys.items), count_only=True))
         )
         size = reads_of(done)[-1].count
-        for id in self._keys.state_from(done).dead:  # an operator may have deleted their items
+        for id in self._keys.state_from(done).dead:  # an operator may have deleted the item itself
             size -= (await self._client._run(op.get(self._keys.items + id, count_only=True))).count
         return size
 
@@ -150,7 +150,7 @@ class BaseWorkQueue:
         return self._keys.state_from(await self._client._run(self._keys.read_state())).dead
 
     async def _put(self, values: list[bytes]) -> None:
-        """Add items. After a timeout at one member, retry at each of the other members."""
+        """Add items. If one member times out, retry on each of the other members."""
         client, token = self._client, os.urandom(8).hex().encode()
         attempts_left = len(client.endpoints) + 1
         txn, maybe_applied = None, False
@@ -168,7 +168,7 @@ class BaseWorkQueue:
                 )
                 if isinstance(error, LeaseNotFound):
                     client._lease_stream.receipts.usable_until = 0.0
-                    # Receipts of earlier attempts expired with the lease
+                    # Earlier attempts' receipts expired with the lease, so a retry could add duplicates.
                     txn, can_repeat = None, not maybe_applied
                 else:
                     can_repeat = is_temporary(error) and not isinstance(error, NotSent)
