@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     Series = list[tuple[dict[str, str], float]]
 
-# The flags that should be equal on all members, besides the quota.
+# Flags that should have the same value on all members. The quota should too, but is read separately.
 SHARED_FLAGS: Final = (
     *("election-timeout", "heartbeat-interval", "pre-vote", "strict-reconfig-check", "max-learners"),
     *("auto-compaction-mode", "auto-compaction-retention", "max-request-bytes", "max-txn-ops", "auth-token"),

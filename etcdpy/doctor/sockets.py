@@ -49,7 +49,7 @@ class Dialer:
     """Opens connections to one endpoint.
 
     Attributes:
-        url: the endpoint with the scheme that is used.
+        url: the endpoint's URL. For TCP, the scheme is `https` if the connections use TLS, otherwise `http`.
     """
 
     def __init__(self, endpoint: Endpoint, tls: Tls | None, timeout_s: float) -> None:

@@ -46,10 +46,10 @@ class Survey:
     """Queries the cluster's members each time `look` is called.
 
     Args:
-        listed: the peer URLs of each other member in `--initial-cluster`.
+        listed: the peer URLs in `--initial-cluster`, grouped by member and excluding this member.
 
     Attributes:
-        listings: the MemberList results at the client URLs in the last survey.
+        listings: the result of calling MemberList on each client URL, from the latest `look`.
     """
 
     def __init__(

@@ -119,7 +119,7 @@ def encode_hard_state(state: HardState) -> bytes:
 
 @lru_cache(maxsize=1)
 def _encode_term_and_vote(term: int, vote: int) -> bytes:
-    """Encode the part of the hard state before the commit index, which changes only in elections."""
+    """Encode the hard state up to the commit index's tag. Cached: term and vote change only in elections."""
     return b"\x08%b\x10%b\x18" % (encode_varint(term), encode_varint(vote))
 
 

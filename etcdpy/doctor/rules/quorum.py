@@ -133,7 +133,7 @@ def _omits(contact: Contact, other: Contact) -> bool:
 
 
 def own_contacts(seen: Observations) -> list[Contact]:
-    """Return the given and discovered contacts whose status has the id of the examined cluster."""
+    """Return what was observed at each client URL, given or discovered, that serves the examined cluster."""
     contacts = (*(member.contact for member in seen.members if member.contact), *seen.endpoints)
     own = [one for one in contacts if one.status and seen.cluster_id in (0, one.status.header.cluster_id)]
     return list({(one.url, one.member_id): one for one in own}.values())

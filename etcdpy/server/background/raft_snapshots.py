@@ -59,9 +59,9 @@ class RaftSnapshots:
     def maybe_snapshot(self) -> None:
         """Start a snapshot if enough entries or bytes have been applied since the last one.
 
-        All applied entries must have been reported to Raft first. No snapshot starts while one from the
-        leader is unsaved: Raft would return that one, and saving it here would release the log before the
-        snapshot is known to be committed.
+        Call this only after reporting all applied entries to Raft. Do nothing while a snapshot from the
+        leader is unsaved, because Raft would return the leader's snapshot instead of creating one. Saving
+        that snapshot here would release the log before the snapshot is known to be committed.
         """
         if self._is_snapshotting:
             return

@@ -196,7 +196,7 @@ class VolumeMonitor:
         self._measure()  # a flush may have ended since the last tick
         keys_max = int(DELETE_SHARE * self._room_for_changes()) // key_bytes
         if keys > keys_max and self._is_needed_for_quorum(keys * key_bytes):
-            # Recommend half of the limit, because the first deletes reduce the free space.
+            # Suggest batches of half the limit: each batch uses up free space, which lowers the limit.
             raise NoRoomToDelete(max(keys_max // 2, DELETE_KEYS_MIN))
 
     def _room_for_changes(self) -> int:

@@ -120,7 +120,7 @@ class World:
         self.events = network.events
         self.limits = Limits(SEGMENT_BYTES, checkpoint_interval_s=CHECKPOINT_INTERVAL_S)
         self.rows_max = ROWS_MAX
-        """Row limit per step. If it is lower than in production, each step takes simulated time."""
+        """Maximum rows per scheduler step. With a value below `ROWS_MAX`, each step is randomly delayed."""
         self.delayed_share = 0.1
         """The fraction of events after which a process delays its pending callbacks."""
         self.on_start: Callable[[Process], None] = lambda process: None

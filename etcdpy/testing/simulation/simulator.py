@@ -49,12 +49,12 @@ HEARTBEAT_MS = 100
 # compactions can take longer, so the deadline restarts whenever a compaction finishes.
 CALM_S = 60.0
 LEASE_CLIENTS = 4
-# One in this many seeds injects only connection resets.
+# In every 7th seed, connection resets are the only injected fault.
 RESET_SEEDS = 7
-# One in this many seeds uses a quota small enough to be reached, and faster automatic maintenance.
+# Every 5th seed uses a quota small enough to be reached, and faster automatic maintenance.
 QUOTA_SEEDS = 5
 MAINTENANCE_TIME_SCALE = 0.05
-# One in this many seeds runs a continuous backup.
+# Every 11th seed runs a continuous backup.
 BACKUP_SEEDS = 11
 # Fraction of crashes that leave the peers' connections half open.
 SILENT_CRASHES = 0.15
