@@ -13,8 +13,9 @@ import pytest
 
 from etcdpy.proto.raft_pb2 import Entry, EntryType
 from etcdpy.server.disk.kernel_sync import KernelSync, open_kernel_sync
-from etcdpy.server.disk.log_writer import SHARED_ENTRIES_MIN, LogWrite, LogWriter
+from etcdpy.server.disk.log_writer import INLINE_BYTES_MAX, SHARED_ENTRIES_MIN, LogWrite, LogWriter
 from etcdpy.wal import Log, LogFailed, SnapshotRecord
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
@@ -189,6 +190,16 @@ def test_a_kernel_that_refuses_a_file_is_not_used_again(bench: Bench) -> None:
     bench.kernel.is_supported = True
     bench.write(SHARED_ENTRIES_MIN)
     assert bench.kernel.descriptors == []
+
+
+@pytest.mark.parametrize("count", [1, SHARED_ENTRIES_MIN])
+def test_a_save_of_megabytes_runs_in_the_thread(bench, count):
+    batch = [(index, bytes(INLINE_BYTES_MAX // count + 1)) for index in range(1, count + 1)]
+    assert not bench.disk.submit(LogWrite(bench.log, batch, None, sync=True), bench.reported.append)
+    assert bench.kernel.descriptors == []
+    eventually(lambda: bench.later)
+    bench.later.pop()()
+    assert (bench.reported, bench.log.last_index) == ([None], count)
 
 
 def test_a_write_to_a_full_segment_is_not_synced_by_the_kernel(tmp_path: Path) -> None:

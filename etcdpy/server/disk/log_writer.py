@@ -11,6 +11,8 @@ three ways:
 - With an asynchronous kernel sync (`server.disk.kernel_sync`), where available: for large batches, and for
   every batch on a slow disk. The event loop writes the entries and continues while the kernel syncs them.
 
+A save of more than `INLINE_BYTES_MAX` always runs in the thread.
+
 Only one job runs at a time, so the log needs no lock. A failed write is permanent: the state on disk is
 unknown, so the failure is reported for this job and for all later ones.
 """
@@ -50,6 +52,8 @@ PROBE_PAUSE_S_MIN: Final = 0.05
 PROBE_PAUSE_S_MAX: Final = 5.0
 # With this many entries in a save, there are enough clients to keep the event loop busy during the sync.
 SHARED_ENTRIES_MIN: Final = 8
+# Writing megabytes can block for tens of milliseconds even without a sync, while the disk is busy.
+INLINE_BYTES_MAX: Final = 512 << 10
 
 
 class Disk(Protocol):
@@ -88,6 +92,12 @@ class LogWrite:
 
     def __call__(self) -> None:
         self._log.append(self._entries, self._state, sync=self._sync)
+
+    def size_bytes(self) -> int:
+        size = 0
+        for _, encoded in self._entries:
+            size += len(encoded)
+        return size
 
     def begin(self) -> int:
         """Write without syncing. Return the descriptor of the file to sync."""
@@ -260,7 +270,8 @@ class LogWriter:
             self._unfinished += 1
             self._after_sync.append((job, done))
             return False
-        if self._unfinished == 0 and self._failure is None:
+        is_large = isinstance(job, LogWrite) and job.size_bytes() > INLINE_BYTES_MAX
+        if self._unfinished == 0 and self._failure is None and not is_large:
             may_wait = self._is_quick or (self._quick_s > 0 and self._clock() >= self._probe_at)
             entries_min = SHARED_ENTRIES_MIN if may_wait else 1
             if self._kernel is not None and isinstance(job, LogWrite) and job.synced_entries >= entries_min:
