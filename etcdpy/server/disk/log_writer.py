@@ -79,7 +79,7 @@ class LogWrite:
         synced_entries: number of entries that one sync makes durable; 0 if the job cannot run in two steps.
     """
 
-    __slots__ = ("_entries", "_log", "_state", "_sync", "synced_entries")
+    __slots__ = ("_entries", "_log", "_state", "_sync", "size_bytes", "synced_entries")
 
     def __init__(
         self, log: Log, entries: list[tuple[int, bytes]], state: bytes | None, *, sync: bool
@@ -89,15 +89,12 @@ class LogWrite:
         self._state = state
         self._sync = sync
         self.synced_entries = 0 if log.is_full or not sync else len(entries)
+        self.size_bytes = 0
+        for _, encoded in entries:
+            self.size_bytes += len(encoded)
 
     def __call__(self) -> None:
         self._log.append(self._entries, self._state, sync=self._sync)
-
-    def size_bytes(self) -> int:
-        size = 0
-        for _, encoded in self._entries:
-            size += len(encoded)
-        return size
 
     def begin(self) -> int:
         """Write without syncing. Return the descriptor of the file to sync."""
@@ -270,7 +267,7 @@ class LogWriter:
             self._unfinished += 1
             self._after_sync.append((job, done))
             return False
-        is_large = isinstance(job, LogWrite) and job.size_bytes() > INLINE_BYTES_MAX
+        is_large = isinstance(job, LogWrite) and job.size_bytes > INLINE_BYTES_MAX
         if self._unfinished == 0 and self._failure is None and not is_large:
             may_wait = self._is_quick or (self._quick_s > 0 and self._clock() >= self._probe_at)
             entries_min = SHARED_ENTRIES_MIN if may_wait else 1
