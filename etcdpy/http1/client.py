@@ -6,11 +6,13 @@ import asyncio
 import os
 import ssl
 from collections import Counter, defaultdict, deque
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from httptools import HttpParserError, HttpResponseParser
 
 from etcdpy.http1.flow_control import FlowControl
+from etcdpy.http1.listening import enable_keepalive
 from etcdpy.http1.name_lookups import find_addresses
 from etcdpy.tls.alerts import explain
 
@@ -262,6 +264,10 @@ class _ClientConnection(FlowControl):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport  # type: ignore[assignment]  # uvloop's transports derive from nothing
         self._opened.add(self)
+        # While a request waits for its response, only keepalive reveals that the server's machine is gone.
+        if (connection := transport.get_extra_info("socket")) is not None:
+            with suppress(OSError):  # a Unix socket, or already closed
+                enable_keepalive(connection)
 
     async def request(self, data: bytes, bytes_max: int) -> ClientResponse:
         """Send a complete request and return the response."""

@@ -1,5 +1,6 @@
 """What a member takes over from Go's network library: TCP keepalive, and no proxy for its own machine."""
 
+import asyncio
 import signal
 import socket
 from contextlib import suppress
@@ -8,6 +9,7 @@ from pathlib import Path
 from etcdpy import embed
 from etcdpy.client import Client
 from etcdpy.cluster.urls import Url
+from etcdpy.http1.client import HttpClient
 from etcdpy.logs.logger import Logger
 from tests.rpc.listening import on_both_loops
 from tests.support.inprocess import configurations
@@ -38,6 +40,21 @@ async def test_accepted_sockets_have_keepalive(tmp_path):
                 assert keepalive_of_other_end(client) == (True, 15)
     finally:
         await server.stop()
+
+
+@on_both_loops
+async def test_connections_to_peers_have_keepalive():
+    client = HttpClient()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        request = asyncio.create_task(client.request("GET", url, "/", seconds=60))
+        accepted, _ = await asyncio.to_thread(listener.accept)
+        with accepted:
+            await asyncio.to_thread(accepted.recv, 1)
+            assert keepalive_of_other_end(accepted) == (True, 15)
+            accepted.sendall(b"HTTP/1.1 204 No Content\r\n\r\n")
+            await request
+    await client.close()
 
 
 def test_spans_for_a_loopback_collector_avoid_the_proxy(candidate, tmp_path):

@@ -8,6 +8,7 @@ from collections import Counter
 
 import pytest
 
+from etcdpy.http1.client import HttpClient
 from etcdpy.testing.simulation.clock import SimClock
 from etcdpy.testing.simulation.loop import Cpu, SimLoop
 from etcdpy.testing.simulation.network import Cut, SimNetwork
@@ -119,6 +120,35 @@ def test_only_one_end_of_a_half_open_connection_is_notified():
     pair.network.resets = pair.network.half_open = 1.0
     pair.send()
     assert {pair.client.end, pair.server.end} == {"reset", None}
+
+
+@pytest.mark.parametrize("is_power_lost", [False, True])
+def test_an_upload_notices_that_its_server_is_gone(is_power_lost):
+    """A leader waits up to an hour for the response to a snapshot, and replicates nothing meanwhile."""
+    pair = Pair()
+
+    async def body():
+        yield DATA
+
+    async def upload():
+        with pytest.raises(ConnectionResetError):
+            await HttpClient().upload(
+                "http://10.0.0.2:2380", "/", body(), len(DATA), {}, piece_seconds=60, response_seconds=3600
+            )
+
+    task = pair.loop.create_task(upload())
+    pair.loop.run_event()
+    pair.run_for(1)
+    assert pair.server.data.endswith(DATA)
+    if is_power_lost:
+        pair.hosts[1].end_process(has_power=False)
+    else:
+        pair.network.rng.choice = lambda ends: next(one for one in ends if one.is_dialler)
+        pair.server.transport.reset(is_half_open=True)
+    pair.run_for(5)
+    assert not task.done()
+    pair.run_for(20)
+    assert task.done()
 
 
 def test_a_cut_in_one_direction_holds_bytes_back_until_it_ends():

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import socket
 from collections import deque
 from enum import Enum
 from typing import TYPE_CHECKING, Any
+
+from etcdpy.http1.listening import KEEPALIVE
 
 if TYPE_CHECKING:
     from etcdpy.testing.simulation.loop import SimLoop
@@ -48,7 +51,7 @@ class SimSocket(asyncio.Transport):
         self.is_severed = False
         # Data in flight to this end, as (arrival time, content, send time).
         self._incoming: deque[tuple[float, bytes | End, float]] = deque()
-        self._is_scheduled = self._is_closed = self._is_writing_paused = False
+        self._is_scheduled = self._is_closed = self._is_writing_paused = self._has_keepalive = False
         self._is_reading = True
         self._unacknowledged_bytes = 0
         self._stalled_until = 0.0
@@ -95,9 +98,16 @@ class SimSocket(asyncio.Transport):
         self.is_severed = self.peer.is_severed = True
         if is_half_open:
             self._network.events["half-open connection"] += 1
-            ends.remove(self._network.rng.choice(ends))
+            unaware = self._network.rng.choice(ends)
+            ends.remove(unaware)
+            unaware._probe_later()
         for end in ends:
             end._expect(End.RESET)
+
+    def _probe_later(self) -> None:
+        """Schedule the keepalive probe that reveals the loss of the other end, if keepalive is enabled."""
+        if self._has_keepalive:
+            self._network.clock.later(KEEPALIVE["TCP_KEEPIDLE"], lambda _: self._expect(End.RESET))
 
     def write_eof(self) -> None:
         """Close the sending direction."""
@@ -207,11 +217,18 @@ class SimSocket(asyncio.Transport):
         del self.host.sockets[self]
         if self.host.has_power:
             self.write_eof()
+        else:
+            self.peer._probe_later()
 
     def is_closing(self) -> bool:
         """Return whether this end is closed."""
         return self._is_closed
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Return `default`, because there is no real socket and no TLS."""
-        return default
+        """Return this object as the "socket", and `default` for other names: there is no address or TLS."""
+        return self if name == "socket" else default
+
+    def setsockopt(self, level: int, option: int, value: int) -> None:
+        """Record whether keepalive is enabled. Other options have no effect."""
+        if (level, option) == (socket.SOL_SOCKET, socket.SO_KEEPALIVE):
+            self._has_keepalive = bool(value)
